@@ -15,6 +15,7 @@ from scheduler.inputs.claims import (
     claim_drivers,
     constraints,
     device_catalog,
+    device_division,
     gpu_layouts,
     named_nics,
     needs,
@@ -33,7 +34,9 @@ class _Deal:
     Attributes
     ----------
     gpus, partitions, nics : list of str
-        Device names, in the order in which they are assigned.
+        Device names, in the order in which they are assigned unless they are set aside in `owners`.
+    owners : Owners
+        The claims and requests that should get particular devices, if selectors and constraints allow it.
     accelerators : dict of product to list of str
     share_ids : list of str
     matched : dict of (claim, request) to list of str
@@ -43,6 +46,7 @@ class _Deal:
     gpus: list[str]
     partitions: list[str]
     nics: list[str]
+    owners: device_division.Owners
     accelerators: dict[str, list[str]]
     share_ids: list[str] = field(default_factory=list)
     matched: dict[tuple[str, str], list[str]] = field(default_factory=dict)
@@ -62,10 +66,11 @@ class _Deal:
             raise needs.RequestError(need.where, problem, passing=True)
         return pile
 
-    @staticmethod
-    def take(pile: list[str], suits: Callable[[str], bool]) -> str:
-        """Remove and return the first device of `pile` that `suits` accepts, or the first device if it accepts none."""
-        return pile.pop(next((place for place, name in enumerate(pile) if suits(name)), 0))
+    def take(self, need: needs.Need, pile: list[str], suits: Callable[[str], bool]) -> str:
+        """Remove and return the best device of `pile` for a request that `suits` accepts, or else the first device."""
+        name = next(filter(suits, sorted(pile, key=device_division.preference_key(self.owners, need))), pile[0])
+        pile.remove(name)
+        return name
 
     def rest(self) -> list[str]:
         """Return the unassigned devices."""
@@ -116,8 +121,8 @@ def assign(
     Returns
     -------
     dict of claim name to allocations
-        GPUs follow the grant's rank order across all claims. Claims for admin access or for other drivers are omitted,
-        because kube-scheduler allocates them.
+        `device_division` decides which request gets which GPUs, and those of a request follow the grant's rank order.
+        Claims for admin access or for other drivers are omitted, because kube-scheduler allocates them.
 
     Raises
     ------
@@ -135,7 +140,8 @@ def assign(
             for rule in request_configs.requirements(wanted, catalog):
                 if not rule.matches_value(own.topology.name):
                     raise needs.RequestError(f"node {own.topology.name}", rule.passing, passing=True)
-            deal = _dealt(node, granted, wanted, gpu_layouts.of(planned, wanted, catalog))
+            owners = device_division.choose_owners(catalog, own.topology, granted.grant, wanted)
+            deal = _dealt(node, granted, wanted, gpu_layouts.of(planned, wanted, catalog), owners)
             rows = _rows(node, wanted, deal)
             return aligned_cpus.added(rows, cpus, own.topology, deal.share_ids)
         except needs.RequestError as error:
@@ -176,7 +182,7 @@ def _rows(node: _Node, wanted: Sequence[needs.Need], deal: _Deal) -> dict[str, t
             raise needs.RequestError(need.where, "other devices match on this node than the plan has", passing=True)
         own_rows, pile = rows[need.claim], deal.pile(need)
         for _ in range(need.rows):
-            name = deal.take(pile, partial(node.agrees, need, rows=own_rows))
+            name = deal.take(need, pile, partial(node.agrees, need, rows=own_rows))
             _check_suits(need, node.device_set, node.own, name)
             own_rows.append(_row(need, node.device_set, node.own, name, deal.share_ids))
     if deal.rest():
@@ -211,6 +217,7 @@ def _dealt(
     granted: Granted,
     wanted: Sequence[needs.Need],
     layouts: Sequence[gpu_layouts.Layout],
+    owners: device_division.Owners,
 ) -> _Deal:
     """Convert the bit masks of a pod's allocated devices into lists of device names to assign to its requests."""
     machine, grant = node.own.topology, granted.grant
@@ -232,9 +239,10 @@ def _dealt(
             for part in parts
         ],
         nics=[nic.device_name for nic in machine.nics if grant.nic_mask >> nic.index & 1],
+        owners=owners,
         accelerators=_cards(machine, granted),
         share_ids=list(granted.share_ids),
-        matched=_matched(node, gpus, grant.milli, layouts) if layouts else {},
+        matched=_matched(node, gpus, grant.milli, layouts, owners) if layouts else {},
     )
 
 
@@ -252,9 +260,9 @@ def _cards(machine: nodes.NodeTopology, granted: Granted) -> dict[str, list[str]
 
 
 def _matched(
-    node: _Node, gpus: Sequence[str], milli: int, layouts: Sequence[gpu_layouts.Layout]
+    node: _Node, gpus: Sequence[str], milli: int, layouts: Sequence[gpu_layouts.Layout], owners: device_division.Owners
 ) -> dict[tuple[str, str], list[str]]:
-    """Map each ``(claim, request)`` to its GPUs, using the first candidate assignment that the pod's allocated GPUs satisfy.
+    """Map each ``(claim, request)`` to its GPUs, using the layout that the pod's GPUs satisfy and `owners` fits best.
 
     Raise `RequestError` if they satisfy none.
     """
@@ -268,16 +276,30 @@ def _matched(
         able = (need for need in load if need.models is None or device.sort in need.models)
         return sum(_selected(need, device.seen, node.own) for need in able) == len(load)
 
-    for layout in (each for each in layouts if (len(each.loads), each.milli) == (len(gpus), milli)):
-        wishes = [[place for place, name in enumerate(gpus) if suits(name, load)] for load in layout.loads]
-        for places in matchings.match_requests_to_gpus(wishes, 1, [1] * len(gpus)) or ():
-            matched: dict[tuple[str, str], list[str]] = {}
-            for place, load in sorted(zip(places, layout.loads, strict=True)):
-                for need in load:
-                    matched.setdefault((need.claim, need.request), []).append(gpus[place])
-            return matched
-    problem = f"the plan has {milli} milli of {', '.join(gpus) or 'no GPU'}, which does not serve the pod's requests"
-    raise needs.RequestError(f"node {node.own.topology.name}", problem, passing=True)
+    def preferred_places(load: gpu_layouts.Load) -> list[int]:
+        ordered = sorted(gpus, key=device_division.preference_key(owners, load[0]))
+        return [gpus.index(name) for name in ordered if suits(name, load)]
+
+    def distance_from_owners(loads_by_place: Sequence[tuple[int, gpu_layouts.Load]]) -> int:
+        return sum(device_division.preference_key(owners, load[0])(gpus[place]) for place, load in loads_by_place)
+
+    possible = (
+        sorted(zip(places, layout.loads, strict=True))
+        for layout in layouts
+        if (len(layout.loads), layout.milli) == (len(gpus), milli)
+        for places in matchings.match_requests_to_gpus([*map(preferred_places, layout.loads)], 1, [1] * len(gpus)) or ()
+    )
+    best = min(possible, key=distance_from_owners, default=None) if owners else next(possible, None)
+    if best is None:
+        problem = (
+            f"the plan has {milli} milli of {', '.join(gpus) or 'no GPU'}, which does not serve the pod's requests"
+        )
+        raise needs.RequestError(f"node {node.own.topology.name}", problem, passing=True)
+    matched: dict[tuple[str, str], list[str]] = {}
+    for place, load in best:
+        for need in load:
+            matched.setdefault((need.claim, need.request), []).append(gpus[place])
+    return matched
 
 
 def _partitions(

@@ -9,6 +9,8 @@ from dataclasses import dataclass, field, replace
 from fractions import Fraction
 
 from scheduler.core.model import claims, devices, requests
+from scheduler.core.model.nodes import NodeTopology
+from scheduler.core.snapshot import subsets, wiring
 from scheduler.inputs.claims import request_policies
 from scheduler.inputs.claims.other_drivers import shared_counters
 from scheduler.inputs.claims.selectors import budgets, cel, cel_device
@@ -238,6 +240,7 @@ class Catalog:
     plugin_slices: frozenset[str] = field(default=frozenset(), kw_only=True)
     pod_requests: dict[bytes, tuple[requests.PodRequest, ...]] = field(default_factory=dict, init=False)
     too_costly: dict[bytes, bool] = field(default_factory=dict, kw_only=True)
+    _link_tables: dict[Key, subsets.GpuSubsetTables] = field(default_factory=dict, init=False)
 
     @property
     def size(self) -> int:
@@ -255,6 +258,13 @@ class Catalog:
         """Return the device description that a node shares with identical nodes, or None if it publishes no devices."""
         row = self._row.get(_key(machine))
         return None if row is None else self.device_sets[row]
+
+    def link_tables(self, machine: NodeTopology) -> subsets.GpuSubsetTables:
+        """Return the tables of how well a node's devices are connected, caching them for identically wired nodes."""
+        key = wiring.hardware_layout_key(machine)
+        if key not in self._link_tables:
+            self._link_tables[key] = subsets.tables_for_wiring(wiring.build_wiring(machine))
+        return self._link_tables[key]
 
     def match(self, wanted: DeviceFilter) -> Match:
         """Return the devices that match a filter, caching the result.
