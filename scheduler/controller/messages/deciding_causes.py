@@ -136,6 +136,9 @@ RULES = {
     "LongerJobsYield": CauseRule(CAPACITY_OR_QUOTA_REASONS),
     "PreemptionContested": CauseRule(CAPACITY_OR_QUOTA_REASONS),
     "ClaimOfSeveralGangs": CauseRule(remedy=WAIT_FOR_PROTECTED),
+    "NeverReclaims": CauseRule(
+        CAPACITY_OR_QUOTA_REASONS, "wait for them to end, or use a PriorityClass that may preempt"
+    ),
     "LowerPriorityStays": CauseRule(CAPACITY_OR_QUOTA_REASONS, WAIT_FOR_PROTECTED),
     "BorrowersStay": CauseRule(CAPACITY_OR_QUOTA_REASONS, WAIT_FOR_PROTECTED),
     "EvictedAsIdle": CauseRule(CAPACITY_OR_QUOTA_REASONS),

@@ -27,10 +27,14 @@ NAMED = 3
 LACKS_CAPACITY = reasons.SHORTAGES | {Reason.DOMAIN}
 
 
+def _has_policy_never(by_pods: bool) -> str:
+    return f"{'it' if by_pods else 'the priority class of its PodGroup'} has preemptionPolicy: Never"
+
+
 def _staying(gangs: Sequence[str], never: bool, by_pods: bool, until: float | None, partly: bool) -> str:
     why = "they are not preemptible"
     if never:
-        why = f"{'it' if by_pods else 'the priority class of its PodGroup'} has preemptionPolicy: Never"
+        why = _has_policy_never(by_pods)
     elif until is not None:
         why = f"its preemption delay lasts until {timestamps.timestamp(until)}"
     elif partly:
@@ -44,6 +48,9 @@ def _staying(gangs: Sequence[str], never: bool, by_pods: bool, until: float | No
 
 wording.define(
     LowerPriorityStays=_staying,
+    NeverReclaims=lambda by_pods: (
+        f"it cannot reclaim its tenant's quota from the workloads that borrow it, because {_has_policy_never(by_pods)}"
+    ),
     BorrowersStay=lambda gangs: (
         "other tenants have borrowed GPUs, but these workloads are not preemptible and are within their tenant's "
         f"quota: {reasons.summarize_names(gangs, NAMED)}"
@@ -103,9 +110,10 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
             (name, round(wait.epoch_s + notices.given[name].until)) for name in sorted(noticed & set(notices.given))
         )
         return [Cause.from_facts("NoticeEnds", ends=ends)] if ends else []
+    staying = [*_never_reclaims(wait)]
     if wait.is_far_back:
-        return ()
-    staying = [*_lower_priority(wait, gang), *_by_pod_priority(wait, gang), *_protected(wait, gang)]
+        return staying
+    staying += [*_lower_priority(wait, gang), *_by_pod_priority(wait, gang), *_protected(wait, gang)]
     obstacles = staying or [*_futile(wait, gang)] or _contested(wait, gang)
     return *obstacles, *([*_above_minimum(wait, gang)] or _overtaken(wait, gang))
 
@@ -115,6 +123,15 @@ def protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if the whole gang would fit after a restart, but a PodDisruptionBudget forbids restarting it."""
     if wait.budgets and repairs.fits_after_evicting_gangs(wait.machine, gang, (), (gang.name,)):
         yield Cause.from_facts("RestartForbidden", budget=wait.budgets[0])
+
+
+def _never_reclaims(wait: waits.Wait) -> Iterator[Cause]:
+    """Yield a cause if a gang could start on what other tenants have borrowed, but its preemptionPolicy forbids that."""
+    if wait.machine.config.preempt and any(cause.reason == "QuotaLent" for cause in wait.further):
+        members = [member.pod for member in wait.workload.members]
+        by_pods = not all(pod.preempts for pod in members)
+        if by_pods or not batch_pod_groups.preempts(members, wait.objects):
+            yield Cause.from_facts("NeverReclaims", by_pods=by_pods)
 
 
 def _by_pod_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:

@@ -139,6 +139,18 @@ def test_without_preemption_a_team_learns_what_stands_between_it_and_its_quota()
     team_sites.run(play, preempt="never")
 
 
+def test_a_gang_that_never_preempts_is_told_why_it_does_not_get_its_quota():
+    async def play(teams):
+        await teams.job("loan", "vision", 1)
+        await teams.task("polite", "speech", preemptionPolicy="Never")
+        assert not await teams.lost()
+        message = teams.reason("polite")
+        assert "cannot reclaim its tenant's quota" in message and "it has preemptionPolicy: Never" in message, message
+        assert "use a PriorityClass that may preempt" in message, message
+
+    team_sites.run(play, nodes=1, speech=8, vision=0)
+
+
 def test_an_eviction_names_the_workload_but_not_that_of_another_team():
     async def play(teams):
         await teams.job("loan", "vision", 1)
