@@ -8,6 +8,7 @@ Unix seconds.
 
 import csv
 import io
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum
@@ -366,11 +367,22 @@ def cells(line: bytes) -> list[str]:
 
 
 def exported(state: State, trace: bytes) -> tuple[State, bytes]:
-    """Return a job history's checkpoint and CSV for export, with the unfinished jobs moved from the checkpoint into rows."""
+    """Return a job history's checkpoint and CSV for export, with the unfinished jobs moved from the checkpoint into rows.
+
+    The rows are in the order in which the jobs appeared. A replay submits the jobs of one second in the order of their
+    rows, and the stored order would tell it which of them ends first.
+    """
     trace = trace if state.columns == len(COLUMNS) else widened(trace)
     whole = trace + rows(state.jobs.values(), state.observed[-1][1] if state.observed else 0)
-    count = whole.count(b"\n") - 1
-    return msgspec.structs.replace(state, jobs={}, finished_pods=set(), admissions={}, exported_jobs=count), whole
+    header, *lines = whole.splitlines(keepends=True)
+    state = msgspec.structs.replace(state, jobs={}, finished_pods=set(), admissions={}, exported_jobs=len(lines))
+    return state, b"".join((header, *sorted(lines, key=_job_number)))
+
+
+def _job_number(line: bytes) -> int:
+    """Return the number at the end of a row's job name, which counts the jobs as they appear, or 0 if it has none."""
+    found = re.match(rb"[^,#]*#(\d{1,18}),", line)
+    return int(found[1]) if found else 0
 
 
 def dump(objects: Sequence[bytes]) -> bytes:

@@ -128,3 +128,14 @@ def test_a_new_record_does_not_replace_a_file_of_the_user(tmp_path, name):
     with pytest.raises(records.RecordError, match=f"there is a {name}"):
         record_folder.RecordFolder(tmp_path, 1 << 20)
     assert [path.read_text() for path in tmp_path.iterdir()] == ["mine"]
+
+
+def test_an_export_lists_jobs_as_they_appeared_and_not_as_they_ended(tmp_path):
+    cluster = clusters.Cluster(tmp_path, 1 << 20, {"n0": "a"}).start()
+    for name in "abcdefghijk":
+        cluster.job(name, 1).at(cluster.now)
+    for name in "kjihgfedcb":
+        cluster.bind(**{f"{name}_0": "n0"}).at(cluster.now + 30).finish(f"{name}-0").at(cluster.now)
+    cluster.stop()
+    exported = histories.read(record_folder.RecordFolder(tmp_path, 1 << 20).export())
+    assert [job.gang.name.partition("#")[0][-1] for job in exported.jobs] == list("abcdefghijk")

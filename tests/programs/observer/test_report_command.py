@@ -49,9 +49,9 @@ def test_the_manual_has_the_output(saved, capsys, request):
         (
             records.TRACE,
             lambda data: data.replace(b"running", b"on"),
-            "line 5, field state: no state of a job, got 'on'",
+            "line 2, field state: no state of a job, got 'on'",
         ),
-        (records.TRACE, lambda data: data.replace(b'""n0""', b"0"), "line 5, field pod_runs: not a list of runs"),
+        (records.TRACE, lambda data: data.replace(b'""n0""', b"0"), "line 2, field pod_runs: not a list of runs"),
         (records.FLEET, lambda data: data.replace(b'"n3"', b'"n9"'), "fleet.json: node n3 of state.json is missing"),
     ],
 )
