@@ -13,6 +13,7 @@ from prometheus_client import metrics_core, registry
 
 from dra_driver.health import model, severity
 from dra_driver.metrics import dcgm, own, rows, users
+from scheduler.inputs.objects import extended_claims
 from tests.driver import host
 from tests.endpoints import given
 from tests.patience import patient
@@ -155,6 +156,9 @@ async def test_every_panel_shows_data(home: live.Cluster, tmp_path: Path) -> Non
         await until(lambda: running.value("muster_leader") == 1)
         await home.create(*(live.pod(f"w-{i}", "g", 3) for i in range(3)))
         await home.bound("w-0", "w-1", "w-2")
+        for name, gpus in (("left", 3), ("right", 3), ("on-two-sockets", 2)):
+            await home.create(live.pod(name, claim=extended_claims.template_name(gpus, "gpu.muster.dev")))
+            await home.bound(name)
         await home.create(*(live.pod(f"x-{i}", "h", 2) for i in range(2)))
         async with aiohttp.ClientSession() as session:
             for verb in ("filter", "prioritize"):
