@@ -27,6 +27,7 @@ SPACE, ACCOUNT = "muster-system", "muster-dra-driver"
 SLICES = paths.of(paths.RESOURCE, "resourceslices")
 PLURALS = {
     "Namespace": "namespaces",
+    "ConfigMap": "configmaps",
     "ResourceQuota": "resourcequotas",
     "ServiceAccount": "serviceaccounts",
     "ClusterRole": "clusterroles",

@@ -112,7 +112,8 @@ async def logged(team: teams.Team) -> AsyncIterator[Path]:
         )
     team.site.stop_muster()
     # A gang that waits for a better place starts when a timer rings, and no trace says how late that was.
-    team.site.start_muster("--least-bandwidth", "0")
+    # Nobody would recreate the standalone pods of a preempted gang.
+    team.site.start_muster("--least-bandwidth", "0", "--preempt", "offer")
     yield max(team.site.audit.iterdir())
     team.site.stop_muster()
     team.site.start_muster()

@@ -159,6 +159,7 @@ def test_a_wait_names_all_that_blocks_it(users, capped, with_minimum, parent_of_
         cooldown_end=lambda other: math.inf if running[other][2] == "cooldown" else 0,
         epoch_s=0,
         is_far_back=False,
+        further=(),
     )
     finders = eviction_advice.not_preempted, unavailable_nodes.booked
     verdict = verdicts.explain_rejection_with_remedies(days.machine, wait.workload.gang, wait.refusal)
