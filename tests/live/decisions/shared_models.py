@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import collections
 import contextlib
+import inspect
 import json
 import re
 import ssl
@@ -237,6 +238,6 @@ async def agents(stage: Stage) -> AsyncIterator[Agents]:
 
 async def until(ask: Callable[[], Any], within_s: float = 40) -> Any:
     async with asyncio.timeout(patient(within_s)):
-        while not (answer := await (ask() if asyncio.iscoroutinefunction(ask) else asyncio.to_thread(ask))):
+        while not (answer := await (ask() if inspect.iscoroutinefunction(ask) else asyncio.to_thread(ask))):
             await asyncio.sleep(0.5)
     return answer
