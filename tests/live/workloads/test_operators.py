@@ -206,7 +206,8 @@ async def printed(team: teams.Team, command: str) -> str:
     words = command.replace(" -n ml", f" -n {team.name}").split()[1:]
     if words[0] == "muster":
         server = f"--server=https://127.0.0.1:{team.site.webhook_port}", f"--ca={team.site.home.authority.ca}"
-        output = (await plugin.call(*words[1:], *server)).out
+        said = await plugin.call(*words[1:], *server, KUBECONFIG=str(team.site.home.kubeconfig))  # for a token
+        output = said.out + said.err
     else:
         output = team.site.home.kubectl(*words)
     return output.replace(team.name, "ml")
