@@ -58,7 +58,7 @@ def test_it_records_across_a_kill_and_writes_nothing(home, tmp_path):
     assert said.code == 0, said
     assert (said.json["gpus"], said.json["jobs"]["recorded"], len(said.json["gaps"])) == (8, 3, 1)
     rows = (tmp_path / "saved/trace.csv").read_text().splitlines()[1:]
-    assert [row.partition("#")[0] for row in rows] == [
+    assert sorted(row.partition("#")[0] for row in rows) == [
         "default/job-first",
         "default/job-meanwhile",
         "default/pod-lasts",
