@@ -121,6 +121,7 @@ def install_muster(home: clusters.Cluster, folder: Path) -> list[replicas.Ports]
     text = helm(
         home,
         *("template", "muster", str(manifests.CHART), "--show-only=templates/gateway/*", "--kube-version=v1.37.0"),
+        "--show-only=templates/monitoring/metrics-role.yaml",
         *("--set", "gateway.enabled=true,gateway.workers=1,gateway.settings.accounts-delay-s=20"),
         *("--set-file", f"gateway.policyText={folder / 'policy.yaml'}"),
     )
