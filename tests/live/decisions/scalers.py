@@ -45,9 +45,8 @@ async def start(site: sites.Site, api: client.Client) -> tuple[str, str]:
     """Run the program with the rights of its manifests; return its addresses for KEDA and for Prometheus."""
     home, (port, metrics) = site.home, ports.free(2)
     files = (sites.ROOT / "deploy" / "scaler" / name for name in ("scaler.yaml", "keda.yaml"))
-    await manifests.apply(
-        api, manifests.outside_pods([item for file in files for item in yaml.safe_load_all(file.read_text())])
-    )
+    items = [item for file in files for item in yaml.safe_load_all(file.read_text())]
+    await manifests.apply(api, [item for item in items if item["kind"] != "Deployment"])
     argv = [sys.executable, "-m", "muster_gateway.cli", "scaler", "--host=127.0.0.1", f"--port={port}"]
     argv += [f"--metrics-port={metrics}", f"--steady-s={STEADY_S}", f"--kubeconfig={_kubeconfig(home)}"]
     argv += [f"--scheduler=https://127.0.0.1:{site.webhook_port}", f"--scheduler-ca={home.authority.ca}"]

@@ -28,7 +28,7 @@ def scaled_site() -> Iterator[sites.Site]:
         keda.start(home)
         scalers.start_machines(home, LOADING_MS)
         site = sites.of(home, presets.Fleet("none", ()))
-        site.start(())
+        site.start((), "--preempt=offer")  # so that replicas have to wait for the GPUs of jobs
         yield site
 
 
