@@ -34,6 +34,7 @@ def test_an_agent_is_known_by_its_certificate(tmp_path: Path, over_http: bool) -
     def ask(port: int, pair: tuple[Path, Path]) -> tuple[int, dict[str, str]]:
         context = ssl.create_default_context(cafile=tmp_path / "roots.pem")
         context.check_hostname = False
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # these certificates have no key identifiers
         context.load_cert_chain(*pair)
         forged = {"x-forwarded-client-cert": f"URI={chains.PLANNER}"}
         request = urllib.request.Request(f"https://127.0.0.1:{port}/v1/chat", headers=forged)

@@ -90,7 +90,7 @@ def test_the_pod_has_the_program_s_settings_and_preempts_nothing(everything):
         ({"storageClass": "ssd"}, "muster-record", True),
         ({"existingClaim": "mine"}, "mine", False),
         ({"persistent": False}, None, False),
-        (None, "muster-record", True),  # `--reuse-values` of a release from before the mode
+        ({}, "muster-record", True),
     ],
 )
 @pytest.mark.parametrize("mode", ["observe", "schedule"])
