@@ -413,12 +413,14 @@ def test_rows_read_back_are_the_grant_and_fulfil_every_request(
         {"c": wanted}, fleets.device_classes(), FLEET.catalog(), own, device_assignment.Granted(grant, ids)
     )["c"]
     held = claims.devices_from_allocations(own.topology, allocated)
-    assert (held.gpus, held.milli, held.nic_mask) == (grant.gpus, grant.milli, grant.nic_mask)
+    assert (sorted(held.gpus), held.milli, held.nic_mask) == (sorted(grant.gpus), grant.milli, grant.nic_mask)
     shape = FLEET.catalog().device_set(own)
     assert shape is not None
     for request in wanted.requests:
         mine = [row for row in allocated if row.request == request.name]
         assert len(mine) == request.count
+        gpus = claims.devices_from_allocations(own.topology, mine).gpus
+        assert list(gpus) == [gpu for gpu in grant.gpus if gpu in gpus], "a request's GPUs are in ring order"
         text = fleets.CLASSES[request.device_class]
         assert all(cel.compile_expression(text).holds(shape.devices[row.device].seen) for row in mine)
         assert all(dict(row.consumed).get("milli") == grant.milli for row in mine if row.share_id)
