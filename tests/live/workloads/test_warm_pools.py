@@ -19,7 +19,7 @@ def site(kubernetes_version: str) -> Iterator[sites.Site]:
     for home in fixtures.started(kubernetes_version):
         agent_sandbox.start(home)
         made = sites.of(home, presets.Fleet("warm", ((presets.Rack("hgx-h100", 2),),), presets.DEVICE_PLUGIN))
-        made.start(())
+        made.start((), "--preempt=offer")  # or a Job would not wait beside warm sandboxes
         # A sandbox is ready only with an IP address, which kwok takes from the node's range.
         for number, node in enumerate(home.kubectl("get", "nodes", "-o", "name").split()):
             home.kubectl("patch", node, "-p", json.dumps({"spec": {"podCIDR": f"10.244.{number}.0/24"}}))
