@@ -21,10 +21,10 @@ def cluster(tmp_path):
 
 def test_jobs_have_their_times(tmp_path):
     assert clusters.busy_hour(tmp_path).jobs() == [
-        ("ml/job-a#2", "ended", 100, 100, 102, 1902),
-        ("ml/job-c#4", "ended", 300, 300, 1904, 2504),
-        ("ml/job-b#3", "ended", 200, 200, 1904, 2904),
         ("ml/pod-old#1", "running", -500, -500, -500, 3600),
+        ("ml/job-a#2", "ended", 100, 100, 102, 1902),
+        ("ml/job-b#3", "ended", 200, 200, 1904, 2904),
+        ("ml/job-c#4", "ended", 300, 300, 1904, 2504),
     ]
 
 
