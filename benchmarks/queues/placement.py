@@ -194,9 +194,8 @@ def scenario_of(cell: Cell, folder: Path | None = None) -> scenario.Scenario:
         fleet,
         policy,
         targets.TargetWorkload(()),
-        defaults.queue(
-            policy, scheduler.queue, preempt=None if setting.cluster in CLUSTERS else False
-        ),  # see `mixed_fleets`
+        # Compiled code cannot evict a job after a backfill, and the engine would need many hours for these traces.
+        defaults.queue(policy, scheduler.queue, preempt=False),
         runtime=BY_LINKS.get(setting.cluster, runtimes.RecordedRuntimes()),
         seed=seed,
         speeds=TRUE_SPEEDS if setting == TWO_SPEEDS else speeds.EQUAL,
