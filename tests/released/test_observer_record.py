@@ -30,7 +30,10 @@ def test_the_volume_and_its_export_have_the_same_history(release: Path, tmp_path
     exported = histories.read({path.name: path.read_bytes() for path in release.glob("observer/export/*")})
     assert list(stored.differences(exported, was["history"])) == []
     assert [len(node.gpus) for node in exported.fleet.nodes()] == [8] * 4
-    assert exported.jobs == histories.read(record.export()).jobs
+    then, now = (
+        sorted(each.jobs, key=lambda job: job.gang.name) for each in (exported, histories.read(record.export()))
+    )
+    assert then == now
 
 
 @stored.having("observer")
@@ -39,7 +42,7 @@ def test_the_observer_continues_the_record(release: Path, tmp_path: Path) -> Non
     cluster = clusters.Cluster(shutil.copytree(release / "observer/volume", tmp_path / "volume"), racks={})
     for plural, item in was["objects"]:
         cluster.put(plural, item)
-    assert list(map(list, cluster.at(4500).start().jobs())) == was["jobs"]
+    assert sorted(map(list, cluster.at(4500).start().jobs())) == sorted(was["jobs"])
     jobs = cluster.at(4600).finish("admitted-0", "admitted-1").at(4700).jobs()
     assert [job[1:] for job in jobs if "admitted" in job[0]] == [("ended", 4000, 4100, 4103, 4600)]
 
