@@ -49,3 +49,8 @@ def differences(value: Any, was: Any, tolerance: float = 0.0, path: str = "") ->
         now = value.value if isinstance(value, enum.Enum) else value
         if (str(now) if isinstance(now, frozenset) else now) != was:  # The writers turn a set into text.
             yield f"{path} is {now!r}, it was {was!r}"
+
+
+def in_order_of_arrival(jobs, name_of=lambda job: job.gang.name):
+    """Sort recorded jobs by the number in their names, as an export does. Up to 0.7.0, it listed them as they ended."""
+    return sorted(jobs, key=lambda job: int(name_of(job).rpartition("#")[2]))

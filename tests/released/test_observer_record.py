@@ -30,10 +30,7 @@ def test_the_volume_and_its_export_have_the_same_history(release: Path, tmp_path
     exported = histories.read({path.name: path.read_bytes() for path in release.glob("observer/export/*")})
     assert list(stored.differences(exported, was["history"])) == []
     assert [len(node.gpus) for node in exported.fleet.nodes()] == [8] * 4
-    then, now = (
-        sorted(each.jobs, key=lambda job: job.gang.name) for each in (exported, histories.read(record.export()))
-    )
-    assert then == now
+    assert list(histories.read(record.export()).jobs) == stored.in_order_of_arrival(exported.jobs)
 
 
 @stored.having("observer")
@@ -42,7 +39,9 @@ def test_the_observer_continues_the_record(release: Path, tmp_path: Path) -> Non
     cluster = clusters.Cluster(shutil.copytree(release / "observer/volume", tmp_path / "volume"), racks={})
     for plural, item in was["objects"]:
         cluster.put(plural, item)
-    assert sorted(map(list, cluster.at(4500).start().jobs())) == sorted(was["jobs"])
+    assert list(map(list, cluster.at(4500).start().jobs())) == stored.in_order_of_arrival(
+        was["jobs"], lambda row: row[0]
+    )
     jobs = cluster.at(4600).finish("admitted-0", "admitted-1").at(4700).jobs()
     assert [job[1:] for job in jobs if "admitted" in job[0]] == [("ended", 4000, 4100, 4103, 4600)]
 

@@ -42,5 +42,8 @@ def test_the_volume_opens_with_the_same_jobs_and_set_up(release: Path, tmp_path:
     exported, saved = record.export(), record_files.load(release / "record/saved")
     assert all(exported[name] == saved[name] for name in ("tenants.json", "policies.json"))
     now, was = histories.read(exported), histories.read(saved)
-    jobs_now, jobs_then = (sorted(each.jobs, key=lambda job: job.gang.name) for each in (now, was))
-    assert len(was.jobs) == 5 and was.changes and (jobs_now, now.changes) == (jobs_then, was.changes)
+    assert (
+        len(was.jobs) == 5
+        and was.changes
+        and (list(now.jobs), now.changes) == (stored.in_order_of_arrival(was.jobs), was.changes)
+    )
