@@ -213,7 +213,8 @@ def ask(site: sites.Site, port: int, path: str, body: bytes, length: int | None 
 
 
 VERBS, REVIEW = ("/filter", "/prioritize", "/preempt"), "/mutate-pods"
-DEEP = 200_000
+DEEP = 1_000_000
+"""Python limits recursion by the size of the stack, and 8 MiB of it hold over 200,000 levels."""
 MALFORMED = {
     "empty": b"",
     "half": b'{"Pod": {"meta',
