@@ -13,7 +13,7 @@ from scheduler.core.model import names
 from scheduler.endpoints.extender import answers
 from scheduler.programs.service import app
 from tests.scenarios.differential import node_pools, sites
-from tests.support import mock_clusters, rights_cases, standbys
+from tests.support import live, mock_clusters, rights_cases, scenarios, standbys
 from tests.support.operator_manifests import template
 
 pytestmark = pytest.mark.regression
@@ -84,6 +84,34 @@ def test_only_pods_without_preferences_are_packed(mirrored):
         assert ranks(site, await queued(site, mirrored)) == [0, 0, 0]
 
     sites.run(play, "aaa", managed=False)
+
+
+@each_view
+def test_a_pod_with_a_claim_is_packed(mirrored, tmp_path, monkeypatch):
+    async def play(cluster):
+        cluster.submit(mock_clusters.Gang("old", "job", 1, 2))
+        await asyncio.sleep(5)
+        nodes, [used] = scenarios.nodes(cluster), scenarios.nodes_of(cluster, "old")
+        item = live.pod("new", claim="gpus-2", gated=False)
+        item["metadata"] |= {"namespace": "default", "labels": {"gang": "new"}}
+        sent = json.dumps({"Pod": cluster.create("pods", item) if mirrored else item}).encode()
+        await asyncio.sleep(1)
+        ranked = cluster.home.scheduler.decisions().ranks(extender_messages.read_preemption(sent).pod, nodes)
+        assert ranked.places[nodes.index(used)] == len(nodes)
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet="hgx-h100=3")
+
+
+def test_a_pod_gets_no_advice_while_neither_it_nor_its_template_is_mirrored(tmp_path, monkeypatch):
+    async def play(cluster):
+        await asyncio.sleep(1)
+        sent = json.dumps({"Pod": live.pod("new", claim="just-created", gated=False)}).encode()
+        pod, nodes = extender_messages.read_preemption(sent).pod, scenarios.nodes(cluster)
+        decisions = cluster.home.scheduler.decisions()
+        assert decisions.filter(pod, nodes).feasible == nodes
+        assert not decisions.ranks(pod, nodes).places.any()
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet="hgx-h100=3")
 
 
 @each_view

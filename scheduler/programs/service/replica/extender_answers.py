@@ -63,7 +63,7 @@ class ExtenderAnswers:
     def requested(self, pod: extender_messages.Pod) -> requests.PodRequest | None:
         """Return a pod's request for Muster's devices, or None if it has none or the cached copy is stale.
 
-        For a pod that is not in the informer store, the request is read from its containers' ``nvidia.com/gpu``.
+        kube-scheduler often asks before the pod is in the informer store. The request is then read from the call.
         """
         uid = pod.metadata.uid
         if uid in self._requests:
@@ -71,19 +71,18 @@ class ExtenderAnswers:
         loop = self.loop()
         known = loop.cache.pod((pod.metadata.namespace, pod.metadata.name)) if loop else None
         if loop is None or known is None or known.uid != uid:
-            return _unmirrored_request(pod)
+            has_claims = pod.spec is not None and pod.spec.resource_claims
+            return (_claimed_request(loop, pod) if loop and has_claims else None) or _plugin_request(pod)
         if known.gates and pod.spec is not None and not pod.spec.scheduling_gates:
             return None  # the informer store is stale: a leader has ungated the pod and pinned it to its node
         try:
-            request = loop.view.offered(known, loop.compiled)
+            request = _device_request(loop, known)
         except gang_specs.NotYet:
             return None
         except ValueError as error:
             if known.plugin_devices:  # An error would fail the pod, or let it preempt a part of a gang.
                 return None
             raise extender_messages.BadRequest(f"pod {known.key}: {error}") from None
-        if request is not None and request.kind is requests.RequestKind.CPU and not request.nics:
-            request = None
         if len(self._requests) > REMEMBERED:
             self._requests.clear()
         self._requests[uid] = request
@@ -102,7 +101,22 @@ class ExtenderAnswers:
                     self._requests.pop(pod.uid if pod is not None else "", None)
 
 
-def _unmirrored_request(pod: extender_messages.Pod) -> requests.PodRequest | None:
+def _device_request(loop: control_loop.ControlLoop, pod: pods.Pod) -> requests.PodRequest | None:
+    """Return a pod's request, or None if it needs none of Muster's devices. Raise `ValueError` if it can't be planned."""
+    request = loop.view.offered(pod, loop.compiled)
+    return None if request is not None and request.kind is requests.RequestKind.CPU and not request.nics else request
+
+
+def _claimed_request(loop: control_loop.ControlLoop, sent: extender_messages.Pod) -> requests.PodRequest | None:
+    """Return what the claims of a pod request, or None if they can't be read: they may be as new as the pod."""
+    pod = _read(sent)
+    try:
+        return _device_request(loop, pod)
+    except ValueError:
+        return None
+
+
+def _plugin_request(pod: extender_messages.Pod) -> requests.PodRequest | None:
     """Return a pod's request for ``nvidia.com/gpu``, which may count whole GPUs on some nodes and slices on others."""
     whole = extended_requests.from_containers(pod, plugin_resources.NVIDIA_GPU)
     if whole is None:
@@ -111,15 +125,20 @@ def _unmirrored_request(pod: extender_messages.Pod) -> requests.PodRequest | Non
     return replace(whole, alternatives=(slices,))
 
 
+def _read(sent: extender_messages.Pod) -> pods.Pod:
+    """Read the pod of an extender call as if it had come from the API server."""
+    try:
+        return pods.read(msgspec.to_builtins(sent))
+    except (AttributeError, KeyError, TypeError, ValueError) as error:
+        raise extender_messages.BadRequest(f"pod {sent.key}: spec is malformed: {error!r}") from None
+
+
 def _queued(loop: control_loop.ControlLoop, sent: extender_messages.Pod) -> answers.QueuedPod | None:
     """Describe a pod in kube-scheduler's queue, which the informer store often has not seen yet.
 
     Return None if kube-scheduler has checked nothing: the pod is gated, or an explanation asks, which sends no spec.
     """
-    try:
-        pod = loop.cache.pod_of(sent.metadata.uid) or pods.read(msgspec.to_builtins(sent))
-    except (AttributeError, KeyError, TypeError, ValueError) as error:
-        raise extender_messages.BadRequest(f"pod {sent.key}: spec is malformed: {error!r}") from None
+    pod = loop.cache.pod_of(sent.metadata.uid) or _read(sent)
     if sent.spec is None or sent.spec.scheduling_gates:
         return None
     return answers.QueuedPod(
