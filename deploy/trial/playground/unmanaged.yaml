@@ -1,13 +1,13 @@
-# Eight small pods in a namespace that Muster does not manage. kube-scheduler places them, and calls Muster's extender.
+# Four small pods in a namespace that Muster does not manage. kube-scheduler places them, and calls Muster's extender.
 apiVersion: resource.k8s.io/v1
 kind: ResourceClaimTemplate
-metadata: {name: one-gpu, namespace: default}
+metadata: {name: two-gpus, namespace: default}
 spec:
   spec:
     devices:
       requests:
         - name: gpus
-          exactly: {deviceClassName: gpu.muster.dev, count: 1}
+          exactly: {deviceClassName: gpu.muster.dev, count: 2}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -17,8 +17,8 @@ metadata:
   annotations:
     muster.dev/expected-seconds: 5m
 spec:
-  parallelism: 8
-  completions: 8
+  parallelism: 4
+  completions: 4
   template:
     spec:
       restartPolicy: Never
@@ -26,4 +26,4 @@ spec:
       containers:
         - {name: main, image: "registry.k8s.io/pause:3.10", resources: {claims: [{name: gpus}]}}
       resourceClaims:
-        - {name: gpus, resourceClaimTemplateName: one-gpu}
+        - {name: gpus, resourceClaimTemplateName: two-gpus}

@@ -101,7 +101,7 @@ def test_a_cut_node_of_eight_gpus_has_208_devices_in_counters_and_chunks() -> No
         1,
         node_slices.features_of_kubernetes_version(34, partitionable=True),
     )
-    assert [len(s["spec"].get("sharedCounters", [])) for s in combined] == [0, 3, 3, 2]
+    assert [len(s["spec"].get("sharedCounters", [])) for s in combined] == [0, 2, 2, 2, 2]
 
 
 def test_counters_allow_exactly_what_the_slices_allow() -> None:

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from scheduler.core.model.machine_models import catalog
-from scheduler.core.model.resource_slices import node_slices
+from scheduler.core.model.resource_slices import device_order, node_slices
 from scheduler.core.snapshot import subsets, wiring
 from tests.driver.publish import first_fit
 
@@ -101,6 +101,23 @@ def test_a_cut_gpu_is_given_whole_only_when_nothing_else_is_left(minor: int) -> 
     others = allocator.allocate(first_fit.Request(first_fit.is_gpu, 7))
     assert others and "gpu-0" not in {entry["name"] for entry in others}
     assert [entry["name"] for entry in allocator.allocate(first_fit.Request(first_fit.is_gpu)) or ()] == ["gpu-0"]
+
+
+@pytest.mark.parametrize("minor", [34, 35])
+@pytest.mark.parametrize("kind", ["hgx-h100", "a100-pcie-pairs-crossed"])
+def test_two_mig_gpus_are_neighbours_in_any_order_of_the_slices(kind: str, minor: int) -> None:
+    """Before 1.36, kube-scheduler takes a pool's slices in the order of a Go map, which differs for each pod."""
+    machine = catalog.build_node_of_model(kind, "n")
+    machine = replace(machine, gpus=tuple(replace(gpu, mig_enabled=True) for gpu in machine.gpus))
+    pairs = [{f"gpu-{a}", f"gpu-{b}"} for a, b in device_order.pair_gpus_by_nvlink(machine)]
+    features = node_slices.features_of_kubernetes_version(minor, partitionable=True)
+    items, chance = node_slices.encode_node_as_slices(machine, features=features), random.Random(1)
+    for _ in range(20):
+        allocator = first_fit.Allocator(items)
+        for _ in pairs:
+            shuffled = chance.sample(items, len(items))
+            allocator.devices = [entry for item in shuffled for entry in item["spec"].get("devices", ())]
+            assert {entry["name"] for entry in allocator.allocate(first_fit.Request(first_fit.is_gpu, 2))} in pairs
 
 
 def test_a_whole_gpu_and_its_partitions_exclude_each_other() -> None:

@@ -129,7 +129,7 @@ def encode_node_as_slices(
     first, last = (
         _mig_slices_with_separate_counters(known, cut)
         if features.split_counters
-        else ([], _mig_slices_with_inline_counters(known, cut))
+        else ([], _mig_slices_with_inline_counters(known, cut, _gpus_in_first_fit_order(machine)[::2]))
     )
     for part in (*first, *last):
         if "devices" in part:
@@ -223,14 +223,19 @@ def _mig_slices_with_separate_counters(
 
 
 def _mig_slices_with_inline_counters(
-    context: device_attributes.NodeContext, mig_gpus: Sequence[devices.Gpu]
+    context: device_attributes.NodeContext, mig_gpus: Sequence[devices.Gpu], pair_starts: Sequence[devices.Gpu]
 ) -> list[Part]:
-    """Lay out MIG GPUs for Kubernetes 1.34, with each GPU's counters in the same slice as its devices."""
+    """Lay out MIG GPUs for Kubernetes 1.34, with each GPU's counters in the same slice as its devices.
+
+    This version tries a pool's slices in a random order. So each of `pair_starts` begins a slice, which it shares with
+    its closest neighbour. A slice has room for the counters of three GPUs, and the third would get a random partner.
+    """
     parts: list[Part] = []
     for gpu in mig_gpus:
         sets, entries = _build_counter_sets([gpu]), _entries_of_mig_gpu(context, gpu)
         counters = sum(len(s["counters"]) for s in (parts[-1]["sharedCounters"] if parts else []) + sets)
-        if not parts or counters > MAX_COUNTERS or len(parts[-1]["devices"]) + len(entries) > MAX_DEVICES:
+        fits = parts and counters <= MAX_COUNTERS and len(parts[-1]["devices"]) + len(entries) <= MAX_DEVICES
+        if gpu in pair_starts or not fits:
             parts.append({"sharedCounters": [], "devices": []})
         parts[-1]["sharedCounters"] += sets
         parts[-1]["devices"] += entries
@@ -286,7 +291,7 @@ def _build_resource_slice(
 ) -> dict[str, Any]:
     """Build the ResourceSlice object for `slice_contents[slice_index]`.
 
-    Names sort in list order, because allocators sort by name.
+    Names sort in list order, because allocators sort by name from Kubernetes 1.36 on.
     """
     pool = {"name": machine.name, "generation": generation, "resourceSliceCount": len(slice_contents)}
     base = f"{machine.name}-{driver}"
