@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
 import json
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import Any
 
 from scheduler.common.http import extender_messages, tls
+from scheduler.core.model import node_constraints, requests
 from scheduler.core.model.machine_models import catalog
 from scheduler.core.placement import scorings
 from scheduler.core.snapshot import snapshots
@@ -24,7 +24,13 @@ from tests.testbed.machine import ports
 
 GOLDEN = Path(__file__).parents[1] / "testbed" / "assumptions" / "golden"
 RESOURCE = "muster.dev/gpu"
-wanted = functools.partial(extended_requests.from_containers, resource=RESOURCE)
+
+
+def wanted(pod: extender_messages.Pod) -> requests.PodRequest | None:
+    """Read a pod's whole GPUs from `RESOURCE`, in place of the scheduler's view of the cluster."""
+    containers = pod.spec.containers if pod.spec else None
+    gpus = extended_requests.total(pod.key, containers or (), (), RESOURCE) // 1000
+    return requests.PodRequest(gpus=gpus, nodes=node_constraints.EVERYWHERE) if gpus else None
 
 
 def decided(count: int = 3, kind: str = "a100-pcie-pairs", policy: str = "muster") -> answers.ExtenderAnswers:

@@ -5,9 +5,7 @@ from __future__ import annotations
 import dataclasses
 import json
 
-import hypothesis
 import pytest
-from hypothesis import strategies
 
 from scheduler.common.http import extender_messages
 from scheduler.core.model import requests
@@ -17,7 +15,6 @@ from scheduler.core.placement import scorings
 from scheduler.core.placement.pricing import targets
 from scheduler.core.snapshot import snapshots
 from scheduler.endpoints.extender import answers, extenders, first_fit
-from scheduler.endpoints.webhook.pod_rules import extended_requests
 from scheduler.inputs import policies
 from tests.core.placement import fleets
 from tests.endpoints import given
@@ -202,48 +199,6 @@ def test_filter_agrees_with_the_engine(policy: str, gpus: int) -> None:
     wanted = decided.score.compile_request(decided.wanted(given.pod(gpus)))
     low = {n for n in range(3) if decided.score.choose_best_node(decided.snapshot, wanted, n, n + 1)}
     assert decided.filter(given.pod(gpus), NAMES).feasible == [f"n-{n}" for n in sorted(low)]
-
-
-@pytest.mark.parametrize("amount", ["-1", "x", "", "1.5", "9" * 5000])
-def test_amounts_that_make_no_sense_are_refused(amount: str) -> None:
-    with pytest.raises(extender_messages.BadRequest, match=r"pod ml/w: muster\.dev/gpu"):
-        extended_requests.from_containers(given.pod(amount), given.RESOURCE)
-
-
-@hypothesis.given(
-    strategies.text(max_size=8)
-    | strategies.integers()
-    | strategies.sampled_from(["1e99", "1E", "9999999999999999999999", "0.5"])
-)
-def test_any_amount_is_decided_or_refused(amount: int | str) -> None:
-    try:
-        verdict = DECIDED.filter(given.pod(amount), NAMES)
-    except extender_messages.BadRequest:
-        return
-    assert {*verdict.feasible, *verdict.failed, *verdict.hopeless} == set(NAMES)
-
-
-DECIDED = given.decided()
-
-
-def test_init_containers_count_by_their_largest() -> None:
-    of = [
-        extender_messages.Container(extender_messages.Resources(requests={given.RESOURCE: n, "memory": "2Ti"}))
-        for n in (1, 2, 5)
-    ]
-    read = extended_requests.from_containers(
-        extender_messages.Pod(extender_messages.Metadata(), extender_messages.PodSpec(of[:2], of[2:])), given.RESOURCE
-    )
-    assert read is not None and read.gpus == 5 and read.memory_mib == 4 << 20
-    sidecar = extender_messages.Container(
-        extender_messages.Resources(requests={given.RESOURCE: 3}), restart_policy="Always"
-    )
-    for initial, gpus in (([of[2], sidecar], 6), ([sidecar, of[2]], 8)):
-        read = extended_requests.from_containers(
-            extender_messages.Pod(extender_messages.Metadata(), extender_messages.PodSpec(of[:2], initial)),
-            given.RESOURCE,
-        )
-        assert read is not None and read.gpus == gpus, "a sidecar runs beside what starts after it"
 
 
 def test_gpus_are_expected_in_the_order_of_the_slices() -> None:

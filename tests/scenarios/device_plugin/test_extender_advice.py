@@ -71,6 +71,25 @@ def test_no_node_is_refused_that_kube_scheduler_offers(mirrored):
     sites.run(play, "aaa", managed=False)
 
 
+@pytest.mark.parametrize("pools", ["", "aaa"], ids=["only-slices", "mixed"])
+@pytest.mark.parametrize("gpus", [1, 2, 9, 10**18])
+def test_the_advice_does_not_depend_on_whether_the_watch_has_delivered_the_pod(pools, gpus):
+    async def play(site):
+        for name in ("slices", "more-slices"):
+            node = node_pools.new_node(name, "a", 4)
+            node["metadata"]["labels"] |= rights_cases.SLICES
+            node_pools.join(site.cluster, node)
+        site.cluster.bind_foreign("old", "slices", 2)
+        await site.wait(4)
+        offered, advice = [*NODES[: len(pools)], "slices", "more-slices"], []
+        for mirrored in (False, True):
+            pod = await queued(site, mirrored, gpus)
+            advice.append((ranks(site, pod, offered), extender(site).filter(pod, offered).feasible))
+        assert advice[0] == advice[1]
+
+    sites.run(play, pools, managed=False)
+
+
 @each_view
 def test_only_pods_without_preferences_are_packed(mirrored):
     async def play(site):
@@ -168,7 +187,7 @@ def test_a_preemption_leaves_no_gang_below_its_minimum(notes, losses):
 
 def test_a_malformed_rule_is_a_bad_request():
     async def play(site):
-        for spec in ({"affinity": {"nodeAffinity": 3}}, {"tolerations": [{"key": 1}]}):
+        for spec in ({"affinity": {"nodeAffinity": 3}}, {"tolerations": [{"key": 1}]}, {"gpus": "x"}):
             with pytest.raises(extender_messages.BadRequest, match="spec is malformed"):
                 ranks(site, await queued(site, **spec))
 

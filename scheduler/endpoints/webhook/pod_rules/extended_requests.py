@@ -1,41 +1,12 @@
-"""Compute a pod's GPU request from the extended resources of its containers.
-
-Claims are handled elsewhere, because an extender request does not include them.
-"""
+"""Adds up what the containers of a pod request of one resource."""
 
 from collections.abc import Iterable
 
 from scheduler.common.http import extender_messages
-from scheduler.core.model import node_constraints, quantities, requests
+from scheduler.core.model import quantities
 
 MOST = 1 << 60
 """The cap on quantities: more than any node has, yet safe from overflow in 64-bit arrays."""
-
-
-def from_containers(pod: extender_messages.Pod, resource: str) -> requests.PodRequest | None:
-    """Return a pod's effective GPU, CPU and memory request, or None if it does not request `resource`.
-
-    Init containers and sidecars count as in Kubernetes. Raises `BadRequest` for an invalid or negative quantity, or a
-    fractional GPU count.
-    """
-    gpus = _wanted(pod, resource)
-    if gpus == 0:
-        return None
-    if gpus % 1000:
-        raise extender_messages.BadRequest(f"pod {pod.key}: {resource} must be a whole number, got {gpus} thousandths")
-    memory_mib = -(-_wanted(pod, "memory") // (1000 << 20))
-    return requests.PodRequest(
-        cpu_milli=_wanted(pod, "cpu"),
-        memory_mib=memory_mib,
-        gpus=min(gpus // 1000, 1 << 20),
-        nodes=node_constraints.EVERYWHERE,  # kube-scheduler has already checked selectors and taints
-    )
-
-
-def _wanted(pod: extender_messages.Pod, resource: str) -> int:
-    """Return how much of a resource a pod needs, in thousandths."""
-    spec = pod.spec or extender_messages.PodSpec()
-    return total(pod.key, spec.containers or (), spec.init_containers or (), resource)
 
 
 def total(

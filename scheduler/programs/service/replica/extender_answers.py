@@ -2,14 +2,13 @@
 
 import functools
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 import msgspec
 
 from scheduler.common.http import extender_messages
-from scheduler.core.model import plugin_resources, requests
+from scheduler.core.model import requests
 from scheduler.endpoints.extender import answers
-from scheduler.endpoints.webhook.pod_rules import extended_requests
 from scheduler.inputs.cluster import caches, informer_store
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import gang_specs, services
@@ -69,23 +68,26 @@ class ExtenderAnswers:
         if uid in self._requests:
             return self._requests[uid]
         loop = self.loop()
-        known = loop.cache.pod((pod.metadata.namespace, pod.metadata.name)) if loop else None
-        if loop is None or known is None or known.uid != uid:
-            has_claims = pod.spec is not None and pod.spec.resource_claims
-            return (_claimed_request(loop, pod) if loop and has_claims else None) or _plugin_request(pod)
-        if known.gates and pod.spec is not None and not pod.spec.scheduling_gates:
+        if loop is None:
+            return None
+        known = loop.cache.pod_of(uid)
+        if known and known.gates and pod.spec is not None and not pod.spec.scheduling_gates:
             return None  # the informer store is stale: a leader has ungated the pod and pinned it to its node
+        read = known or _read(pod)
         try:
-            request = _device_request(loop, known)
+            request = _device_request(loop, read)
         except gang_specs.NotYet:
             return None
         except ValueError as error:
-            if known.plugin_devices:  # An error would fail the pod, or let it preempt a part of a gang.
+            # The claims of a new pod may be just as new. An error would fail a pod with plugin devices, or let it
+            # preempt a part of a gang.
+            if known is None or known.plugin_devices:
                 return None
             raise extender_messages.BadRequest(f"pod {known.key}: {error}") from None
         if len(self._requests) > REMEMBERED:
             self._requests.clear()
-        self._requests[uid] = request
+        if known:  # Only for such a pod does `changed` hear of everything that the request depends on.
+            self._requests[uid] = request
         return request
 
     def changed(self, cache: caches.ClusterCache, change: informer_store.Change) -> None:
@@ -105,24 +107,6 @@ def _device_request(loop: control_loop.ControlLoop, pod: pods.Pod) -> requests.P
     """Return a pod's request, or None if it needs none of Muster's devices. Raise `ValueError` if it can't be planned."""
     request = loop.view.offered(pod, loop.compiled)
     return None if request is not None and request.kind is requests.RequestKind.CPU and not request.nics else request
-
-
-def _claimed_request(loop: control_loop.ControlLoop, sent: extender_messages.Pod) -> requests.PodRequest | None:
-    """Return what the claims of a pod request, or None if they can't be read: they may be as new as the pod."""
-    pod = _read(sent)
-    try:
-        return _device_request(loop, pod)
-    except ValueError:
-        return None
-
-
-def _plugin_request(pod: extender_messages.Pod) -> requests.PodRequest | None:
-    """Return a pod's request for ``nvidia.com/gpu``, which may count whole GPUs on some nodes and slices on others."""
-    whole = extended_requests.from_containers(pod, plugin_resources.NVIDIA_GPU)
-    if whole is None:
-        return None
-    slices = replace(whole, gpus=0, accelerators=((plugin_resources.NVIDIA_GPU, whole.gpus),))
-    return replace(whole, alternatives=(slices,))
 
 
 def _read(sent: extender_messages.Pod) -> pods.Pod:
