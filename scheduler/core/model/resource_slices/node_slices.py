@@ -116,10 +116,9 @@ def encode_node_as_slices(
     for name in (nic.device_name for nic in machine.nics if nic.link_down):
         taints[name] = [*taints.get(name, ()), device_attributes.LINK_DOWN]
     known = device_attributes.build_nvlink_context(machine, lists=features.lists, shares=features.consumable)
-    cut = [
-        gpu for gpu in _gpus_in_first_fit_order(machine) if features.partitionable and gpu.mig_enabled and gpu.model.mig
-    ]
-    whole = [gpu for gpu in _gpus_in_first_fit_order(machine) if gpu not in cut]
+    ordered = _gpus_in_first_fit_order(machine)
+    cut = [gpu for gpu in ordered if features.partitionable and gpu.mig_enabled and gpu.model.mig]
+    whole = [gpu for gpu in ordered if gpu not in cut]
     entries = [device_attributes.build_gpu_entry(known, gpu) for gpu in whole]
     entries += [device_attributes.build_nic_entry(known, nic) for nic in machine.nics]
     entries += [device_attributes.build_accelerator_entry(known, other) for other in machine.accelerators]
@@ -129,7 +128,7 @@ def encode_node_as_slices(
     first, last = (
         _mig_slices_with_separate_counters(known, cut)
         if features.split_counters
-        else ([], _mig_slices_with_inline_counters(known, cut, _gpus_in_first_fit_order(machine)[::2]))
+        else ([], _mig_slices_with_inline_counters(known, cut, pair_starts=ordered[::2]))
     )
     for part in (*first, *last):
         if "devices" in part:
