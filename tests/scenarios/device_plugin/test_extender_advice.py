@@ -6,7 +6,9 @@ PYTEST_DONT_REWRITE: a failed assertion would take minutes to print the whole sc
 import asyncio
 import json
 
+import hypothesis
 import pytest
+from hypothesis import strategies
 
 from scheduler.common.http import extender_messages
 from scheduler.core.model import names
@@ -192,6 +194,26 @@ def test_a_malformed_rule_is_a_bad_request():
                 ranks(site, await queued(site, **spec))
 
     sites.run(play, "aaa")
+
+
+@hypothesis.settings(max_examples=25, deadline=None)
+@hypothesis.given(
+    strategies.text(max_size=8)
+    | strategies.integers()
+    | strategies.sampled_from(["1e99", "1E", "9999999999999999999999", "0.5"])
+)
+@hypothesis.example("1.5")
+@hypothesis.example("1e99")
+@hypothesis.example("-1")
+def test_any_amount_is_decided_or_refused(amount):
+    async def play(site):
+        try:
+            verdict = extender(site).filter(await queued(site, gpus=amount), NODES)
+        except extender_messages.BadRequest:
+            return
+        assert {*verdict.feasible, *verdict.failed, *verdict.hopeless} == set(NODES)
+
+    sites.run(play, "aaa", managed=False)
 
 
 def test_an_explanation_counts_no_full_node():
