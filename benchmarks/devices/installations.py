@@ -42,7 +42,6 @@ def _from_nvidia_and_dranet(real: nodes.NodeTopology) -> nodes.NodeTopology:
     """Both drivers publish PCIe roots and NUMA nodes, but neither switches nor links."""
     entries = vendor_slices.nvidia(real)
     for gpu, entry in zip(real.gpus, entries[:], strict=True):
-        entry["attributes"][NUMA] = {"int": gpu.numa}
         for part in claims.possible_mig_partitions(gpu):
             own = {"type": "mig", "profile": part.profile.name, "parentUUID": gpu.uuid}
             partition = vendor_slices.device(part.device_name, own, memory=f"{part.profile.memory_mib}Mi")

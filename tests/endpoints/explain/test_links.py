@@ -238,9 +238,8 @@ async def test_partitions_and_shares(tmp_path: Path) -> None:
 
 async def test_the_links_of_nvidias_driver_are_assumed(tmp_path: Path) -> None:
     async with vendors.cluster(tmp_path, vendor_slices.NVIDIA) as home:
-        await vendors.add_node(
-            home, "a", {vendor_slices.NVIDIA: vendor_slices.nvidia(catalog.build_node_of_model("hgx-h100", "a"))}
-        )
+        gpus = vendor_slices.nvidia(catalog.build_node_of_model("hgx-h100", "a"), numa=False)
+        await vendors.add_node(home, "a", {vendor_slices.NVIDIA: gpus})
         await home.create(vendors.template("pair", vendors.request("gpus", vendor_slices.NVIDIA, count=2)))
         asker = await start(home)
         event = await run(home, live.pod("pair", claim="pair"))

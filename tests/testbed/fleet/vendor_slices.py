@@ -1,20 +1,23 @@
 """Devices, slices and DeviceClasses in the form in which the DRA drivers of other projects publish them.
 
-The names and types of attributes follow the source of each driver, as `scheduler.core.model.resource_slices.vendors` lists it.
+The names and types of attributes follow the source of each driver. NVIDIA's are those of its release 0.5.1, and
+``test_vendor_slices.py`` compares them with recordings.
 """
 
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from scheduler.core.model import nodes
+from scheduler.core.model import devices, nodes
 from scheduler.core.model.machine_models import gpu_models
 
 NVIDIA, AMD, INTEL, GAUDI = "gpu.nvidia.com", "gpu.amd.com", "gpu.intel.com", "gaudi.intel.com"
 TPU, DRANET, CPUS = "tpu.google.com", "dra.net", "dra.cpu"
 BUS, ROOT = "resource.kubernetes.io/pciBusID", "resource.kubernetes.io/pcieRoot"
+NUMA = "resource.kubernetes.io/numaNode"
 CLASSES = "/apis/resource.k8s.io/v1/deviceclasses"
 
 PRODUCTS = {model.name: product for product, model in gpu_models.PRODUCTS.items()}
+NVIDIA_VERSIONS = {"driverVersion": "580.65.6", "cudaDriverVersion": "13.0.0"}
 
 Json = dict[str, Any]
 
@@ -26,10 +29,10 @@ def device(name: str, attributes: Mapping[str, str | int | bool], **capacity: st
     return entry | ({"capacity": {key: {"value": value} for key, value in capacity.items()}} if capacity else {})
 
 
-def resource_slice(driver: str, node: str, devices: Sequence[Json]) -> Json:
+def resource_slice(driver: str, node: str, entries: Sequence[Json]) -> Json:
     """Return the only slice of a driver on a node."""
     pool = {"name": node, "generation": 1, "resourceSliceCount": 1}
-    spec = {"driver": driver, "nodeName": node, "pool": pool, "devices": list(devices)}
+    spec = {"driver": driver, "nodeName": node, "pool": pool, "devices": list(entries)}
     metadata = {"name": f"{node}-{driver}"}
     return {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice", "metadata": metadata, "spec": spec}
 
@@ -43,24 +46,81 @@ def device_class(driver: str) -> Json:
     return {"apiVersion": "resource.k8s.io/v1", "kind": "DeviceClass", "metadata": {"name": driver}, "spec": spec}
 
 
-def nvidia(machine: nodes.NodeTopology) -> list[Json]:
-    """Return the GPUs of a machine without links, NUMA nodes and NICs."""
-    return [
-        device(
-            gpu.name,
-            {
-                "type": "gpu",
-                "uuid": gpu.uuid,
-                "productName": PRODUCTS[gpu.model.name],
-                "brand": gpu.model.brand,
-                "architecture": gpu.model.architecture,
-                BUS: gpu.pci_bus_id,
-                ROOT: gpu.pcie_root,
-            },
-            memory=f"{gpu.model.memory_mib}Mi",
-        )
-        for gpu in machine.gpus
-    ]
+def nvidia(machine: nodes.NodeTopology, *, numa: bool = True) -> list[Json]:
+    """Return the whole GPUs of a machine, without links and NICs. Older releases of the driver omit the NUMA node."""
+    return [_nvidia_gpu(gpu, numa=numa) for gpu in machine.gpus]
+
+
+def nvidia_shared(machine: nodes.NodeTopology) -> list[Json]:
+    """Return the GPUs of a machine on which the driver shares them by memory."""
+    entries = nvidia(machine)
+    for entry in entries:
+        memory = entry["capacity"]["memory"]
+        limits = {"min": "1Mi", "max": memory["value"], "step": "1Mi"}
+        memory["requestPolicy"] = {"default": memory["value"], "validRange": limits}
+        entry["allowMultipleAllocations"] = True
+    return entries
+
+
+def nvidia_partitionable(machine: nodes.NodeTopology) -> tuple[list[Json], list[Json]]:
+    """Return the GPUs with all their possible MIG partitions, and the slice's ``sharedCounters``, as with DynamicMIG."""
+    entries, counter_sets = [], []
+    for gpu in machine.gpus:
+        counter_set, whole = f"{gpu.name}-counter-set", _nvidia_gpu(gpu, numa=True)
+        largest = max(gpu.model.mig, key=lambda profile: profile.compute)
+        entries.append(whole | _consuming(counter_set, largest, 0))
+        counter_sets.append({"name": counter_set, "counters": entries[-1]["consumesCounters"][0]["counters"]})
+        inherited = {key: value for key, value in whole["attributes"].items() if key != "uuid"}
+        for profile in gpu.model.mig:
+            spelled = profile.name.replace(".", "").replace("+", "-")
+            own = {"type": "mig", "profile": profile.name, "parentUUID": gpu.uuid}
+            for start in profile.starts:
+                part = device(f"{gpu.name}-mig-{spelled}-{profile.profile_id}-{start}", own)
+                part["attributes"] = inherited | part["attributes"]
+                entries.append(part | _consuming(counter_set, profile, start))
+    return entries, counter_sets
+
+
+def _nvidia_gpu(gpu: devices.Gpu, *, numa: bool) -> Json:
+    own: dict[str, str | int] = {
+        "type": "gpu",
+        "uuid": gpu.uuid,
+        "productName": PRODUCTS[gpu.model.name],
+        "brand": gpu.model.brand,
+        "architecture": gpu.model.architecture,
+        "addressingMode": gpu.addressing_mode or "None",
+        BUS: gpu.pci_bus_id,
+        ROOT: gpu.pcie_root,
+    }
+    entry = device(gpu.name, own | ({NUMA: gpu.numa} if numa else {}), memory=_quantity(gpu.model.memory_mib))
+    versions = NVIDIA_VERSIONS | {"cudaComputeCapability": gpu.model.compute_capability}
+    entry["attributes"] |= {key: {"version": value} for key, value in versions.items()}
+    return entry
+
+
+def _consuming(counter_set: str, profile: devices.MigProfile, start: int) -> Json:
+    """Return the capacities of a partition, and the counters that it takes. These have the same names as DNS labels."""
+    engines = profile.engines
+    amounts = {
+        "memory": _quantity(profile.memory_mib),
+        "multiprocessors": engines.multiprocessors,
+        "copyEngines": engines.copy,
+        "decoders": engines.decoders,
+        "encoders": engines.encoders,
+        "jpegEngines": engines.jpeg,
+        "ofaEngines": engines.ofa,
+    }
+    counters = {key.replace("Engines", "-engines"): {"value": str(amount)} for key, amount in amounts.items()}
+    counters |= {f"memory-slice-{i}": {"value": "1"} for i in range(start, start + profile.memory_slices)}
+    return {
+        "capacity": {key: {"value": str(amount)} for key, amount in amounts.items()},
+        "consumesCounters": [{"counterSet": counter_set, "counters": counters}],
+    }
+
+
+def _quantity(mib: int) -> str:
+    """Return an amount of memory in Kubernetes' canonical form."""
+    return f"{mib}Mi" if mib % 1024 else f"{mib // 1024}Gi"
 
 
 def nvidia_labels(machine: nodes.NodeTopology) -> dict[str, str]:
@@ -123,7 +183,7 @@ def cpus(*sizes: int) -> list[Json]:
     return [
         device(
             f"cpudevnuma{numa:03}",
-            {"resource.kubernetes.io/numaNode": numa, "dra.cpu/socketID": numa, "dra.cpu/numCPUs": size},
+            {NUMA: numa, "dra.cpu/socketID": numa, "dra.cpu/numCPUs": size},
             **{"dra.cpu/cpu": str(size)},
         )
         | {"allowMultipleAllocations": True}
