@@ -68,7 +68,7 @@ class Figure:
         }
 
 
-Measurement = Callable[[], float | tuple[float, str]]
+type Measurement = Callable[[], float | tuple[float, str]]
 """Takes one figure; returns its value, or the value and a note."""
 
 

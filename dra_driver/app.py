@@ -1,7 +1,5 @@
 """Starts the driver: builds its parts, connects them, and runs them in one event loop until a signal arrives."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools
@@ -39,7 +37,7 @@ STOPPING = (
 )
 """What keeps the driver from working and ends in a sentence; anything else is a defect and keeps its traceback."""
 
-Service = Callable[[], Coroutine[Any, Any, None]]
+type Service = Callable[[], Coroutine[Any, Any, None]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,5 @@
 """Where the driver's devices come from: the node's hardware, or a simulation. The driver's other parts can't tell which."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path

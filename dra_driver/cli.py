@@ -1,7 +1,5 @@
 """The command ``muster-dra-driver``."""
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Settings of ``muster-dra-driver``; each is an option, a variable ``MUSTER_<NAME>``, and a key of the settings file."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from pathlib import Path
 from typing import Annotated, Literal

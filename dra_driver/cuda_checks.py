@@ -3,8 +3,6 @@
 A check fails only if that is certain. One that cannot tell warns, and excludes no GPU.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Callable, Iterable, Iterator

@@ -4,8 +4,6 @@ One list of folders serves NVML, the programs that we run, and what containers g
 host, in a container that shares its root with the host, or unpacked into a folder of its own.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fnmatch

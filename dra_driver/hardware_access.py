@@ -7,8 +7,6 @@ In stand-by, the GPUs are closed as soon as the last prepared claim is released.
 longer reported.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Forces the process to exit if calls into the hardware hang, because the interpreter would wait for their threads."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sys

@@ -1,7 +1,5 @@
 """Decides which devices the node publishes, and with which taints. In stand-by, it publishes none."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
@@ -47,13 +45,13 @@ Values: none; the effect is `NoSchedule`
 LIST_S = 5.0
 """For a GPU to list its instances; one that hangs must not keep its own faults from being published."""
 
-Foreign = Callable[[str], Awaitable[Sequence[mig_instances.Instance]]]
+type Foreign = Callable[[str], Awaitable[Sequence[mig_instances.Instance]]]
 """Returns the foreign instances of a GPU, by its UUID."""
 
-Lacks = Callable[[nodes.NodeTopology], Awaitable[tuple[str, ...]]]
+type Lacks = Callable[[nodes.NodeTopology], Awaitable[tuple[str, ...]]]
 """Returns the node's current `NodeTopology.lacks`."""
 
-Unusable = Callable[[nodes.NodeTopology], Awaitable[Sequence[findings.Check]]]
+type Unusable = Callable[[nodes.NodeTopology], Awaitable[Sequence[findings.Check]]]
 """Returns the checks by which CUDA cannot start on some GPUs."""
 
 log = structlog.get_logger()

@@ -8,8 +8,6 @@ The driver also stands by while such a program is about to start, and for a pod 
 45 seconds after another DRA driver is gone.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace

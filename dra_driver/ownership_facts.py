@@ -1,7 +1,5 @@
 """Extracts the inputs of `ownership` from Nodes, pods and claims."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

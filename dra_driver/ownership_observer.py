@@ -3,8 +3,6 @@
 Every request is limited to this node. Claims can't be selected by node, so those that its pods name are read one by one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterable

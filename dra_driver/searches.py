@@ -4,15 +4,13 @@ Each claim with GPUs needs some hundred names of files and links, which hardly e
 the time of a prepare.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import time
 from collections.abc import Callable, Hashable
 from contextvars import ContextVar
 
-State = tuple[int, int, int]
+type State = tuple[int, int, int]
 MAX_RESULTS = 16
 SETTLED_NS = 50_000_000
 """Files that changed so shortly before a search may change again without a new time: the kernel's clock has ticks."""

@@ -1,7 +1,5 @@
 """Labels by which SELinux lets containers use what the driver keeps for them below the kubelet's folder."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from pathlib import Path

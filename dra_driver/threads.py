@@ -4,8 +4,6 @@ Each kind of work has its own, so that a GPU driver that hangs takes none from t
 would wait for them at its end; so the end of the process checks `calls_in_progress`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from concurrent import futures

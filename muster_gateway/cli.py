@@ -3,8 +3,6 @@
 Exit codes: 0 done, 1 the answer is no (a test failed, a log does not verify), 2 bad input, 130 interrupted.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 

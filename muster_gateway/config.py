@@ -1,7 +1,5 @@
 """Settings of ``muster-gateway run``; each is an option, a variable ``MUSTER_<NAME>``, and a key of the settings file."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import pydantic

@@ -4,8 +4,6 @@ A table is a mapped file of slots. A lock of the kernel guards each look into it
 dies, which a semaphore would not.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import mmap

@@ -1,7 +1,5 @@
 """Decides whether compiling the kernel saves time, and compiles it once for all traces, queues and workers."""
 
-from __future__ import annotations
-
 import functools
 
 from scheduler.common import lazy_imports

@@ -49,7 +49,7 @@ if kernel.AVAILABLE:
         new_run,
     )
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 EVENTS_PER_CHUNK = 1 << 15
 """The number of events between two checks for progress and interruption. They take about 0.1 s."""

@@ -1,6 +1,6 @@
 """The case that the demonstration reports in detail: NVL72 racks under Muster, a plain and a configured Kueue."""
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 (dataclasses would load the deferred modules)
 
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING

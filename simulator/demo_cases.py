@@ -35,7 +35,7 @@ WORK_PERCENT = {8: 20.5, 16: 13.5, 32: 24.5, 64: 25.5}
 BURSTINESS = 3.8
 """Of the four public traces of `make bench-placement`: the mean share of GPU time by job size, and the median burstiness."""
 
-Racks = tuple[tuple[str, int], ...]
+type Racks = tuple[tuple[str, int], ...]
 """The machine model and the number of nodes of each rack."""
 
 

@@ -122,7 +122,7 @@ class Incident:
     fault: bool = False
 
 
-Timed = tuple[float, Incident]
+type Timed = tuple[float, Incident]
 
 
 def maintenance(fleet: topologies.Topology, faults: Faults) -> Iterator[Timed]:

@@ -15,8 +15,8 @@ from simulator import outcomes
 from simulator.collectives import crossings
 from simulator.trace import jobs
 
-Rows = NDArray[np.bool_]
-Floats = NDArray[np.float64]
+type Rows = NDArray[np.bool_]
+type Floats = NDArray[np.float64]
 
 
 def useful_s(outcome: outcomes.Outcome) -> Floats:

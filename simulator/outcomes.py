@@ -15,8 +15,8 @@ from scheduler.core.placement import placements
 from scheduler.core.snapshot import topologies
 from simulator.trace.jobs import Trace, gpus_of, gpus_of_role
 
-Floats = NDArray[np.float64]
-Ints = NDArray[np.int64]
+type Floats = NDArray[np.float64]
+type Ints = NDArray[np.int64]
 
 
 class State(IntEnum):

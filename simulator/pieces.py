@@ -5,7 +5,7 @@ from typing import Protocol
 
 from simulator.trace import jobs
 
-Progress = Callable[[int, int], None]
+type Progress = Callable[[int, int], None]
 """Called after every piece with jobs done and jobs in all."""
 
 

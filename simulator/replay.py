@@ -4,8 +4,6 @@ The machine makes all decisions. This module simulates the world around it: when
 devices, what fails, and how much work a failure costs.
 """
 
-from __future__ import annotations
-
 import copy
 import json
 import math
@@ -101,14 +99,14 @@ class CheckpointSaved:
     began_s: float
 
 
-ClockItem = JobFinish | CheckpointSaved | JobWithdrawal | WakeUpTimer | QueueAgingTimer | faults.Incident
-Log = Callable[[str], None]
+type ClockItem = JobFinish | CheckpointSaved | JobWithdrawal | WakeUpTimer | QueueAgingTimer | faults.Incident
+type Log = Callable[[str], None]
 """Takes one line of the decision log, without its end of line."""
 
-Decided = Callable[[effects.Effect, float], None]
+type Decided = Callable[[effects.Effect, float], None]
 """Takes a decision, with its virtual time."""
 
-Answered = Callable[[events.Event, Sequence[effects.Effect], float], None]
+type Answered = Callable[[events.Event, Sequence[effects.Effect], float], None]
 """Takes an event and the machine's answer, with their virtual time."""
 
 

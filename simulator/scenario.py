@@ -1,6 +1,6 @@
 """Bundles the inputs of one replay, and runs it with progress reports and the option to interrupt it."""
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 (dataclasses would load the deferred modules)
 
 import signal
 import threading

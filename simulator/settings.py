@@ -1,7 +1,5 @@
 """The ``Quotas``, ``Tenant`` and ``Faults`` documents of a replay."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Literal
 

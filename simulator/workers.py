@@ -4,8 +4,6 @@ Processes are spawned, never forked: a fork would copy locks that threads of Num
 small, the processes are those of a Dask cluster.
 """
 
-from __future__ import annotations
-
 import contextvars
 import functools
 import importlib
@@ -23,14 +21,14 @@ with lazy_imports.deferred():  # Every command imports this module, and many sta
     from concurrent import futures
     from multiprocessing import synchronize
 
-Stopped = Callable[[], bool]
+type Stopped = Callable[[], bool]
 type Work[Item, Answer] = Callable[[Item, Stopped], Answer]
 """Makes one run; must be picklable, and when `Stopped` says so it may end early with what it has."""
 
 Processes = int | str
 """Number of processes on this machine, or the address of a Dask scheduler."""
 
-Progress = Callable[[float, int], None]
+type Progress = Callable[[float, int], None]
 """Takes how many items are done, with the finished share of those that have begun, and how many there are."""
 
 LOOK_S = 0.1

@@ -17,7 +17,7 @@ FILE_LIMIT_S = 1.0
 """The cheapest function of each file may take this long for all its cases, so that `make test` visits most files."""
 HEAD = "# Too slow for `make test`. Written by `make durations`.\n"
 
-Costs = Mapping[str, list[float]]
+type Costs = Mapping[str, list[float]]
 """The processor time of each case, by test function."""
 
 

@@ -8,8 +8,6 @@ its version from pyproject.toml.
 People who don't use Helm apply the same objects, with the same comments.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

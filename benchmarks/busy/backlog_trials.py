@@ -95,7 +95,7 @@ async def cluster(nodes: int = NODES, driver: str = "device-plugin") -> AsyncIte
             yield backlog
 
 
-Meter = Callable[[Callable[[], None]], float]
+type Meter = Callable[[Callable[[], None]], float]
 """Runs a turn, and returns its cost."""
 
 
@@ -162,7 +162,7 @@ async def jobs(trial: Trial, size: int, repeats: int) -> None:
         await trial.measure("unrelated Tenant")
 
 
-Play = Callable[[Trial, int, int], Awaitable[None]]
+type Play = Callable[[Trial, int, int], Awaitable[None]]
 
 
 def costs(play: Play, size: int, repeats: int, meter: Meter = processor_ms, nodes: int = NODES) -> dict[str, float]:

@@ -24,7 +24,7 @@ OF_DAY = {
     "GPU-hours of a backlogged team, off their mean": "off",
 }
 
-Result = dict[str, float]
+type Result = dict[str, float]
 
 
 def _trial(source: Path, package: str, kind: str, number: int) -> Result:

@@ -46,7 +46,7 @@ class Times:
         return percentile(self.inside, per_cent), f"processor {processor:.2f} ms, round trip {trip:.2f} ms"
 
 
-Taken = dict[tuple[str, str], Times]
+type Taken = dict[tuple[str, str], Times]
 
 
 def percentile(took: Sequence[float], per_cent: int) -> float:

@@ -33,7 +33,7 @@ IDLE_S = 600.0
 GPU, RACK = "nvidia.com/gpu", "muster.dev/rack"
 SLICES = paths.of(paths.RESOURCE, "resourceslices")
 
-Step = tuple[str, list[tuple[str, watch.Event]]]
+type Step = tuple[str, list[tuple[str, watch.Event]]]
 
 
 def filled(fleet: presets.Fleet) -> still.Cluster:

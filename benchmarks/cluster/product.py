@@ -34,8 +34,8 @@ NOBODY = presets.Fleet("none", ())
 COMPILED = {"PYTHONDONTWRITEBYTECODE": ""}
 """Programs that are installed have their bytecode; without it each start compiles for seconds."""
 
-Labels = tuple[tuple[str, str], ...]
-Metrics = Mapping[tuple[str, Labels], float]
+type Labels = tuple[tuple[str, str], ...]
+type Metrics = Mapping[tuple[str, Labels], float]
 
 
 @dataclass(slots=True, eq=False)

@@ -28,7 +28,7 @@ class Given(NamedTuple):
     slices: int = 0
 
 
-Verdict = Callable[[nodes.NodeTopology, Pod, Given], bool | None]
+type Verdict = Callable[[nodes.NodeTopology, Pod, Given], bool | None]
 """Returns whether a pod got poor devices, or None if the case does not count the pod."""
 
 

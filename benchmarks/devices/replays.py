@@ -12,7 +12,7 @@ from benchmarks.devices.cases import Case, Given, Pod
 WARM_UP = 0.2
 """The share of a stream that fills the cluster, and is not counted."""
 
-Starts = Iterator[tuple[Pod, Given]]
+type Starts = Iterator[tuple[Pod, Given]]
 
 
 class Placer(Protocol):

@@ -9,7 +9,7 @@ from benchmarks.devices.cases import Case, Given, Pod
 from scheduler.core.model import claims
 from scheduler.core.model.machine_models import gpu_models
 
-Claim = dict[str, Any]
+type Claim = dict[str, Any]
 
 PLACES = {profile: tuple(gpu_models.H100_SXM5_80.mig_layouts_by_slice_mask(profile)) for profile in streams.PROFILES}
 """The slice masks at which each MIG profile can be created."""

@@ -4,8 +4,6 @@ Each release runs its own `muster-gateway`, behind the Envoy configuration that 
 ports differ from the defaults. The releases take turns, so that a busy moment costs both the same.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import functools

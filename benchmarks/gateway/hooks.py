@@ -4,8 +4,6 @@ Client, Envoy, two workers, keeper and model servers share the machine. Each fig
 with Envoy alone, so that a busy moment costs both the same.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -8,8 +8,6 @@ connections are opened at once instead, each for one request.
 The client waits with ``select``. The clocks of event loops count milliseconds, which would stand in each latency.
 """
 
-from __future__ import annotations
-
 import argparse
 import collections
 import json

@@ -1,7 +1,5 @@
 """Processor time of the parts of a chain, all of which share the machine's cores."""
 
-from __future__ import annotations
-
 import collections
 from collections.abc import Mapping
 

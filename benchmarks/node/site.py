@@ -1,7 +1,5 @@
 """A node for the driver: files of the host, an API server and the driver's command, each a process of its own."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

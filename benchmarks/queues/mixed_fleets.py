@@ -32,7 +32,7 @@ SEEDS = 16
 DEMO_JOBS = 800
 """More than ``muster-sim demo`` replays, whose jobs leave half of the fleet idle."""
 
-Measures = dict[str, float]
+type Measures = dict[str, float]
 
 
 class Draw(NamedTuple):

@@ -51,7 +51,7 @@ SPEEDS = {"A100": 0.85, "H100": 1.7}
 TRUE_SPEEDS = speeds.Speeds({"dgx-a100": SPEEDS["A100"], "hgx-h100": SPEEDS["H100"]})
 
 MEAN, WEIGHTED, WORK, WAIT, SPLIT = "mean completion", "weighted completion", "work per GPU-hour", "mean wait", "split"
-Measures = dict[str, float]
+type Measures = dict[str, float]
 
 
 class Setting(NamedTuple):

@@ -52,10 +52,10 @@ MEAN, WEIGHTED, P99, LARGE = "mean wait", "wait weighted by GPU-hours", "p99 of 
 COMPLETION = "mean completion time"
 WORST, STUCK, IDLE = "mean wait in the worst cell", "large gangs that never start", "GPU time idle on reserved nodes"
 
-Measures = dict[str, float]
+type Measures = dict[str, float]
 """Waits in hours, and `STUCK` and `IDLE` in percent. Those of large gangs are absent if none counts."""
 
-Results = dict[Cell, dict[str, Measures]]
+type Results = dict[Cell, dict[str, Measures]]
 
 
 def measures(outcome: outcomes.Outcome, largest: int) -> Measures:

@@ -9,8 +9,6 @@ completely prepared or completely removed.
 While the driver is in stand-by (see `ownership`), it only confirms and unprepares claims that are already prepared.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

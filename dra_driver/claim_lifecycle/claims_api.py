@@ -1,7 +1,5 @@
 """Reads ResourceClaims from the API server, and writes the status of their devices."""
 
-from __future__ import annotations
-
 import asyncio
 import zlib
 from collections.abc import Awaitable, Collection, Mapping
@@ -111,7 +109,7 @@ class Refusal:
         return self.reference.uid
 
 
-Outcome = prepared_claims.Claim | Refusal
+type Outcome = prepared_claims.Claim | Refusal
 
 
 def refusal(wanted: allocated_claims.ResourceClaim, error: BaseException) -> Refusal:

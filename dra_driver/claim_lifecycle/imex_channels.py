@@ -5,8 +5,6 @@ The unit is the namespace, as for other Kubernetes permissions, because separate
 also exchange memory. The drivers record the channels in a ConfigMap: a hash alone would sometimes give two namespaces one.
 """
 
-from __future__ import annotations
-
 import contextlib
 import zlib
 from collections.abc import Mapping

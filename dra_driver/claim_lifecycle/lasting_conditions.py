@@ -1,7 +1,5 @@
 """Deduplicates Events about ongoing problems of the node, so that a retry does not record another one."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable
 from typing import Any
@@ -12,7 +10,7 @@ from dra_driver.claim_lifecycle import claim_owner
 
 AGAIN_S = 1800.0  # an Event is kept for an hour
 
-RecordEvent = Callable[[str, str], None]
+type RecordEvent = Callable[[str, str], None]
 """Takes reason and message of an Event about the node."""
 
 log = structlog.get_logger()

@@ -4,8 +4,6 @@ An instance is the driver's if `mig_records` has it, or a claim from before thos
 change something are called under the lock of the GPU.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from concurrent import futures

@@ -6,8 +6,6 @@ a kill at any step loses nothing. All methods block, and are called under the lo
 After the mode has changed, a pod waits up to a minute for the NVLinks to come up.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Records Kubernetes Events on the driver's Node."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable

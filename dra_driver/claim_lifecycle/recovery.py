@@ -6,8 +6,6 @@ A missing or corrupt checkpoint is rebuilt, and nothing is removed until that ha
 settings of a GPU that is lost or hangs remain until the GPU responds again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 from collections.abc import Awaitable, Callable, Iterable, Sequence

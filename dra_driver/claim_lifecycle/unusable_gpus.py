@@ -1,7 +1,5 @@
 """The GPUs on which CUDA cannot start: new claims for them are refused, and those that are prepared stay."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 
@@ -13,7 +11,7 @@ from dra_driver.containers import host_files
 from dra_driver.device_sharing import driver_programs
 from scheduler.core.model import devices, nodes
 
-Checks = Callable[[tuple[devices.Gpu, ...], bool], Sequence[findings.Check]]
+type Checks = Callable[[tuple[devices.Gpu, ...], bool], Sequence[findings.Check]]
 """Runs `cuda_checks` for some GPUs, given whether ``nvidia-modprobe`` has failed."""
 
 log = structlog.get_logger()

@@ -4,8 +4,6 @@ During an upgrade the kubelet may prepare through one instance and unprepare thr
 every change reads the file under a lock, and changes that wait for one write go to disk together.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib
@@ -26,8 +24,8 @@ VERSION = 1
 MAX_BYTES = 16 * 1024 * 1024  # a node holds a few hundred claims of a few kilobytes
 ABANDONED_S = 60.0
 
-Change = Callable[[prepared_claims.Checkpoint], prepared_claims.Checkpoint]
-_Signature = tuple[int, int, int]
+type Change = Callable[[prepared_claims.Checkpoint], prepared_claims.Checkpoint]
+type _Signature = tuple[int, int, int]
 
 
 class CheckpointError(ValueError):

@@ -1,7 +1,5 @@
 """The container edits of the Container Device Interface (CDI): variables, device nodes, mounts and hooks."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

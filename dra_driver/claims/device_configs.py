@@ -1,7 +1,5 @@
 """Decodes a claim's opaque configurations with `sharing_configs`, and reports invalid ones as errors of the claim."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Sequence
 

@@ -4,8 +4,6 @@ Claims on different GPUs are prepared side by side. An instance that dies lets g
 the kernel's.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

@@ -5,8 +5,6 @@
 first step, so the driver can continue from it after a crash at any point.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """The command ``conformance``, which tests any vendor's DRA driver against the behaviour that kubelets rely on."""
 
-from __future__ import annotations
-
 import functools
 import sys
 import time

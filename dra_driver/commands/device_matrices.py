@@ -1,14 +1,12 @@
 """The links between a node's devices, as a matrix in the notation of ``nvidia-smi topo -m``."""
 
-from __future__ import annotations
-
 from scheduler.common import lazy_imports
 from scheduler.core.model import devices
 
 with lazy_imports.deferred():
     from scheduler.core.model import distances, nodes
 
-Place = devices.Gpu | devices.Nic | devices.Accelerator
+type Place = devices.Gpu | devices.Nic | devices.Accelerator
 
 
 def places(machine: nodes.NodeTopology) -> list[Place]:

@@ -1,7 +1,5 @@
 """The command ``discover``, which prints the node's devices as a matrix, a tree, JSON or a picture."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import json

@@ -1,7 +1,5 @@
 """The command ``doctor``, which checks the driver's requirements on this node and prints remedies."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import json

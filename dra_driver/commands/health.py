@@ -1,7 +1,5 @@
 """The command ``health``, which lists the faults of each GPU, clears them, and releases a GPU for a reset."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import time

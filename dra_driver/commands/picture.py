@@ -3,15 +3,13 @@
 Drawn here and not by Graphviz, so that it needs no program and is the same byte for byte each time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from xml.sax import saxutils
 
 from scheduler.core.model import devices, nodes
 
-Place = devices.Gpu | devices.Nic | devices.Accelerator
+type Place = devices.Gpu | devices.Nic | devices.Accelerator
 
 WIDTH, HEIGHT, GAP = 96, 46, 22
 """Of a device and the space around it, pixels."""

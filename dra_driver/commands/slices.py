@@ -1,7 +1,5 @@
 """The command ``slices``, which prints the ResourceSlices that the driver would publish for this node."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The command ``verify``: proves the driver on a machine's GPUs without a cluster, and writes a recording of it."""
 
-from __future__ import annotations
-
 import json
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """The conformance rules: one function for each behaviour that kubelets and pods expect of a DRA driver."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import uuid

@@ -1,7 +1,5 @@
 """The CDI devices that container runtimes find on the node."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

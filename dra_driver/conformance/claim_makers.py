@@ -1,7 +1,5 @@
 """Creates claims for the driver under test, and allocates free devices to them without a scheduler."""
 
-from __future__ import annotations
-
 import contextlib
 import uuid
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The kubelet's side of the plugin protocol: finds a driver by its registration socket, and calls it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path

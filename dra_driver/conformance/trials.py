@@ -1,7 +1,5 @@
 """Runs the conformance rules against a driver, and reports the results."""
 
-from __future__ import annotations
-
 import inspect
 import time
 from collections.abc import AsyncIterator, Sequence
@@ -17,7 +15,7 @@ from scheduler.common.apiserver import access, errors
 STOPPING = (LookupError, access.KubeconfigError, errors.ApiError, OSError)
 """What keeps the trials from starting, and ends in a sentence."""
 
-Verdict = Literal["passed", "failed", "skipped"]
+type Verdict = Literal["passed", "failed", "skipped"]
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,8 +4,6 @@ Every device of the claim is a CDI device, and so is every request: the latter c
 together, such as their order. The folder is usually in memory, so files are re-ensured at each start and each prepare.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

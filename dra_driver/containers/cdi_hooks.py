@@ -4,8 +4,6 @@ The container runtime runs it on the host. The driver's image has a static build
 copies into its folder. A driver without them, as pip installs it, uses the container toolkit of the host.
 """
 
-from __future__ import annotations
-
 import filecmp
 import mmap
 import os

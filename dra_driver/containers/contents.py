@@ -1,7 +1,5 @@
 """The container edits of a prepared claim, derived each time from its record and the node's current state."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 

@@ -3,8 +3,6 @@
 One file for each request of a claim, a stream of JSON objects, one for each version of the format, newest first.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Mapping
 from pathlib import Path
@@ -19,7 +17,7 @@ from dra_driver.claims.allocated_claims import ClaimUid
 API_VERSION = "metadata.resource.k8s.io/v1alpha1"
 CONTAINER_FOLDER = "/var/run/kubernetes.io/dra-device-attributes"
 
-Attributes = Mapping[str, Mapping[str, Any]]
+type Attributes = Mapping[str, Mapping[str, Any]]
 """Attributes of a device as its ResourceSlice has them: one of string, int, bool, version for each."""
 
 

@@ -5,8 +5,6 @@ path on every host, and a hook links its other names there. Those must not be mo
 mount follows a link of the image and covers the library behind it.
 """
 
-from __future__ import annotations
-
 import functools
 import os
 import platform

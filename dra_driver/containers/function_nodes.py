@@ -3,8 +3,6 @@
 Most kernel drivers register them below the function in sysfs. The others each have a rule here.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import re

@@ -3,8 +3,6 @@
 Both access GPU memory directly, from disks or from the processor. Without the nodes, programs copy through host memory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from dra_driver import driver_roots

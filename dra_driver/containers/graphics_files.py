@@ -1,7 +1,5 @@
 """The configuration files and graphics device nodes that containers need for Vulkan, EGL and OpenCL."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

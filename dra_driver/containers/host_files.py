@@ -3,8 +3,6 @@
 The driver may see the host's root at another place than the host does; paths in CDI files are the host's.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import stat

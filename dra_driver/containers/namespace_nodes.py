@@ -4,8 +4,6 @@ No process may make nodes there, so the container runtime binds those of the hos
 a CDI file names. A GPU driver in a container has its nodes elsewhere, and capabilities of MIG may have none at all.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterable

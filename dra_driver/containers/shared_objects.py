@@ -1,7 +1,5 @@
 """Reads the SONAME and the processor architecture from the ELF header of a shared library."""
 
-from __future__ import annotations
-
 import functools
 import platform
 import struct

@@ -1,7 +1,5 @@
 """Runs the GPU driver's programs, such as ``nvidia-smi``, inside its root folder, where their libraries are."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Mapping, Sequence

@@ -3,8 +3,6 @@
 All processes of a container end with it, whatever session or group they have.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Whether the host's ``nvidia-imex`` works. Without it an IMEX channel shares no memory, and NCCL fails at its start."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

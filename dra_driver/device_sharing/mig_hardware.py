@@ -1,7 +1,5 @@
 """The interface through which the driver changes GPUs, with its data types and its error."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol, runtime_checkable

@@ -4,8 +4,6 @@ An instance may lack its compute instance, and lists of MIG devices do not show 
 All functions block on the hardware and are called in threads, under the lock of the GPU.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from dra_driver import faultpoint

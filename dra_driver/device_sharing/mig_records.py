@@ -4,8 +4,6 @@ An instance is recorded before it is created and until it is gone, so a kill at 
 from the checkpoint, so they survive its loss, and earlier releases ignore them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 from pathlib import Path

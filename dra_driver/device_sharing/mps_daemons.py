@@ -6,8 +6,6 @@ so that an upgrade starts no second one. On a host without systemd a daemon ends
 then the instance that supervises it restarts it, and pods have to start their processes again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -5,8 +5,6 @@ GPU Operator before it installs a GPU driver. So nothing waits for a GPU that do
 before the next claim gets it, or by the sweep.
 """
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 

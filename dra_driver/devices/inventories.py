@@ -1,7 +1,5 @@
 """Caches the latest discovery and refreshes it in the background, so that the kubelet's calls never wait for it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from concurrent import futures

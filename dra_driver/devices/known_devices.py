@@ -5,8 +5,6 @@ belongs to a UUID or a PCI address for good, and a GPU that does not answer stay
 instances of the driver share the file: names are given under its lock, from what it has.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -25,7 +23,7 @@ FILE = "devices.json"
 """In the driver's folder."""
 MAX_FILE = 4 << 20
 
-Names = Mapping[str, str]
+type Names = Mapping[str, str]
 """Device names by UUID for GPUs and by PCI address for the others."""
 
 

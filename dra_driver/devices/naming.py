@@ -1,7 +1,5 @@
 """Gives discovered devices their stable names, by comparing them with the node's known devices. It is pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 

@@ -4,8 +4,6 @@ The driver takes a request with its next poll, or at its start, and writes into 
 that a second instance, as there is during an upgrade, ends the faults that it knows too: each does so once for a request.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator, MutableMapping

@@ -1,7 +1,5 @@
 """Records each fault of a GPU as an Event on its Node: when it begins, and again before that Event expires."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

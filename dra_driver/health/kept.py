@@ -4,8 +4,6 @@ Faults that readings show are in it too. The first reading after a restart ends 
 between. What each GPU had earlier in this boot stands beside them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 from collections.abc import Callable, Mapping, Sequence

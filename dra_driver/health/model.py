@@ -12,8 +12,6 @@ A missing NVLink or NVLink fabric is therefore a fault if the GPU had it at some
 the node's GPUs have it. Links are not checked while any GPU of the node is in MIG mode.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 

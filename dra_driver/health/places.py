@@ -1,13 +1,11 @@
 """Assigns each fault to what it affects: a whole GPU, or the memory slices of one of its MIG instances."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from dra_driver.health import model
 from scheduler.core.model import claims, nodes
 
-Taint = Mapping[str, str]
+type Taint = Mapping[str, str]
 
 
 def split(known: Mapping[str, model.Health]) -> dict[str, model.Health]:

@@ -1,7 +1,5 @@
 """Polls GPUs concurrently, so that a hanging GPU does not delay the others."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterable, Sequence
@@ -18,7 +16,7 @@ log = structlog.get_logger()
 LIMIT_S = 5.0
 """How long one round waits for a GPU; its calls go on, and the next round waits for the same ones."""
 
-Took = Callable[[devices.Gpu, probes.Reading, Sequence[mig_instances.Instance] | None], None]
+type Took = Callable[[devices.Gpu, probes.Reading, Sequence[mig_instances.Instance] | None], None]
 
 
 class Reader:

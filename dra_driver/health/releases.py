@@ -3,8 +3,6 @@
 A GPU that asks for a reset, or waits for another MIG mode, is closed between readings without this.
 """
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

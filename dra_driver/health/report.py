@@ -1,7 +1,5 @@
 """Builds the output of ``health`` from the driver's files: the faults of each GPU, and what ends each."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@
 command, and none of them may have a client.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from scheduler.core.model import devices, nodes

@@ -6,8 +6,6 @@ NVIDIA's XID catalogue (docs.nvidia.com/deploy/xid-errors/analyzing-xid-catalog.
 resolution; an XID that it does not have keeps new work away.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterable
 

@@ -4,8 +4,6 @@ A partition has the faults of its GPU, except those of other MIG instances. A NI
 last discovery. Other accelerators are listed as unknown.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -3,8 +3,6 @@
 A changed time would look like a new fault to a controller that counts `tolerationSeconds`.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path
@@ -15,7 +13,7 @@ from dra_driver.claims import checkpoints
 from dra_driver.health import model
 from scheduler.common.apiserver import timestamps
 
-Taint = dict[str, str]
+type Taint = dict[str, str]
 
 FILE = "taints.json"
 """In the driver's folder."""

@@ -9,8 +9,6 @@ client of all GPUs. While an idle GPU waits for that, the watcher closes them be
 reads seldom. During a release it does not read at all. A GPU with programs cannot be reset anyway.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -32,9 +30,9 @@ SELDOM = 4
 """While a GPU waits for its reset, all are read with every fourth poll: each reading is a client of that GPU too."""
 WAIT_S = 1.0  # for events; a driver that stops waits for the thread so long
 
-Health = Mapping[str, model.Health]
-Taints = Mapping[str, Sequence[Mapping[str, str]]]
-Listener = Callable[[nodes.NodeTopology, Taints], None]
+type Health = Mapping[str, model.Health]
+type Taints = Mapping[str, Sequence[Mapping[str, str]]]
+type Listener = Callable[[nodes.NodeTopology, Taints], None]
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,5 @@
 """Logs each gRPC call with its number, method, duration and outcome, and at level debug its messages."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import time
@@ -19,7 +17,7 @@ NUMBERS = itertools.count(1)
 
 log = structlog.get_logger()
 
-Context = grpc.aio.ServicerContext[Any, Any]
+type Context = grpc.aio.ServicerContext[Any, Any]
 
 
 class Log(grpc.aio.ServerInterceptor):

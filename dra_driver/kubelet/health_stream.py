@@ -4,8 +4,6 @@ Every message is the complete list. It is sent again before the kubelet's timeou
 that hangs is so seen as devices of unknown health.
 """
 
-from __future__ import annotations
-
 import asyncio
 import enum
 from collections.abc import AsyncIterator, Callable, Sequence

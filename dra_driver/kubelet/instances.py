@@ -1,7 +1,5 @@
 """One running instance of the driver: opens its two sockets for the kubelet, and shuts them down in order."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Coroutine, Sequence

@@ -4,8 +4,6 @@ A call fails as a whole only when no claim can be answered. Work that is not don
 kubelet's next call waits for the same work instead of starting it again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
@@ -28,7 +26,7 @@ MAX_CLAIMS = 1024  # of one call, which is for one pod; each costs a task and a 
 
 log = structlog.get_logger()
 
-Answer = prepared_claims.Claim | str
+type Answer = prepared_claims.Claim | str
 """A prepared claim, or why it is none."""
 
 

@@ -1,7 +1,5 @@
 """The registration service, through which the kubelet discovers this instance and reports whether it accepted it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """Names of the driver's sockets, one set for each instance, so that two can serve at a time during an upgrade."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import hashlib

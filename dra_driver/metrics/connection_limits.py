@@ -4,8 +4,6 @@ Every client that reaches the port may connect. aiohttp itself waits without end
 client that never asks, and for one that never reads its answer.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable

@@ -6,8 +6,6 @@ github.com/NVIDIA/dcgm-exporter, ``etc/default-counters.csv`` and its Kubernetes
 computes of NVLinks and licences in ``DcgmCacheManager.cpp``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 

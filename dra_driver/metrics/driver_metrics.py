@@ -1,7 +1,5 @@
 """Connects the metrics and the health probes to the parts of a running driver."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from typing import Any

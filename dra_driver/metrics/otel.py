@@ -6,8 +6,6 @@ opentelemetry.io/docs/specs/semconv/hardware/gpu (development), and the rules of
 suffix, ``1`` of a gauge becomes ``ratio``, dots become underscores.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
@@ -18,7 +16,7 @@ from dra_driver.metrics.rows import Row
 
 VENDOR = "NVIDIA"
 
-Extra = tuple[tuple[str, str], ...]
+type Extra = tuple[tuple[str, str], ...]
 
 
 @dataclass(frozen=True, slots=True)

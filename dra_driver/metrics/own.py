@@ -1,7 +1,5 @@
 """Metrics that neither DCGM nor OpenTelemetry has a name for: faults, NVLinks, and the state of the driver."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Builds one row for each GPU, MIG device and user. All device metrics are generated from these rows."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 

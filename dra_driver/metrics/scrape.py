@@ -1,7 +1,5 @@
 """Assembles the response to a scrape, without the series of devices and claims that no longer exist."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The HTTP side: ``/metrics``, ``/healthz`` and ``/readyz``, at an address of the node or of the pod."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -18,7 +16,7 @@ from scheduler.common.telemetry import metric_access
 RETRY_S = 5.0
 PROBE_S = 2.0
 
-Check = Callable[[], Awaitable[str]]
+type Check = Callable[[], Awaitable[str]]
 """Returns what is wrong, or ""."""
 
 log = structlog.get_logger()

@@ -3,8 +3,6 @@
 Asked in the background and kept, so that a scrape never waits for the API server.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Collection, Mapping
@@ -20,7 +18,7 @@ LABEL = "muster.dev/tenant"
 FRESH_S = 600.0
 RETRY_S = 30.0
 
-Pod = tuple[str, str]
+type Pod = tuple[str, str]
 """Namespace and name."""
 
 log = structlog.get_logger()

@@ -1,7 +1,5 @@
 """Who uses a device: claims from our own checkpoint, and the pods behind them from the kubelet."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import defaultdict
@@ -56,9 +54,9 @@ class User:
     container: Container = Container()
 
 
-Containers = Mapping[ClaimedDevice, Sequence[Container]]
+type Containers = Mapping[ClaimedDevice, Sequence[Container]]
 
-Place = tuple[str, int, int]
+type Place = tuple[str, int, int]
 """A GPU by UUID, or a part of it by MIG profile id and first slice; (uuid, -1, -1) is the whole GPU."""
 
 

@@ -1,7 +1,5 @@
 """The driver's own work: calls of the kubelet by method and code, claims, and publications of slices."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Sequence

@@ -4,8 +4,6 @@ A call is needed or optional. A needed one that fails becomes a `HardwareError` 
 optional one that fails costs its own fact and nothing else, whichever code it returns.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Assembles the node's topology from its discovered devices, and matches it with a machine model."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

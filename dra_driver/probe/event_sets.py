@@ -1,7 +1,5 @@
 """GPU events from NVML: one event set for all GPUs, recreated when the GPUs change or calls fail."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -17,7 +15,7 @@ EVENTS = {1: "ecc-single-bit", 2: "ecc-double-bit", 8: "xid", 0x100: "mig-config
 XID, WHOLE = 8, 0xFFFFFFFF
 PAUSE_S = 0.1
 
-Report = Callable[..., object]
+type Report = Callable[..., object]
 """Takes a sentence, and facts by name: `error` of a logger, which is not loaded here since that takes long."""
 
 

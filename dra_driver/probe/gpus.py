@@ -1,7 +1,5 @@
 """Reads the properties of each GPU from NVML separately, so that a faulty GPU does not hide the others."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """All hardware of a node: its GPUs through NVML where there are any, beside the accelerators that sysfs shows."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

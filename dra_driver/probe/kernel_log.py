@@ -1,7 +1,5 @@
 """XIDs from the kernel's log, which unlike NVML can be read without opening a GPU."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Mapping

@@ -7,8 +7,6 @@ driver is just being replaced, or that the node waits for its reboot, so the pro
 started again and again, with ever longer pauses, in which nothing is given back.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

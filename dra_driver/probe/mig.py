@@ -1,7 +1,5 @@
 """Reads MIG profiles and placements from NVML, and creates, lists and removes instances."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """NVIDIA GPUs through nvidia-ml-py: discovery, MIG, events and readings."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import math

@@ -1,7 +1,5 @@
 """Which NICs and accelerators of a node are offered to pods, and why the others are not."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Which GPUs change their MIG mode on demand. They are published alike in either mode, so a switch changes no slice."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from dra_driver.probe import probes

@@ -1,7 +1,5 @@
 """Other PCI accelerators (FPGA, TPU and so on) from sysfs, named by a small mapping in YAML."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -32,7 +30,7 @@ class Product(pydantic.BaseModel):
     model: str = pydantic.Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._+-]{0,63}$")
 
 
-Mapped = Mapping[str, Product]
+type Mapped = Mapping[str, Product]
 
 _MAPPING = pydantic.TypeAdapter(dict[Key, Product])
 

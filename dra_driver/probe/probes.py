@@ -3,8 +3,6 @@
 All calls block and belong in threads. A probe raises `mig_hardware.HardwareError`, whose message names device, call and reason.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field

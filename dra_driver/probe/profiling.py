@@ -4,8 +4,6 @@ NVML computes each value from two samples of the counters, so the last sample of
 says anything about a GPU's health.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import threading

@@ -1,7 +1,5 @@
 """Reads the health and utilisation of one GPU, and omits what the GPU does not support."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Reads the host's files below a configurable root, with limits on their size."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass
 from pathlib import Path

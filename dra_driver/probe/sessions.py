@@ -8,8 +8,6 @@ keeps none, and reads XIDs from `kernel_log`. To do so always was rejected: wher
 driver would reinitialize each GPU for every reading, which takes seconds.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 

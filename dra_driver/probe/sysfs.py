@@ -1,7 +1,5 @@
 """PCIe, NUMA, NICs and disks of a node from the host's sysfs."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

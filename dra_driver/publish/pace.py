@@ -1,7 +1,5 @@
 """Backs off from rewriting slices that another client keeps changing."""
 
-from __future__ import annotations
-
 FREE = 4
 """Rewrites without a pause; a kubelet that restarts wipes the slices once."""
 QUIET_S = 60.0

@@ -4,8 +4,6 @@ Slices are matched by name, since ours are deterministic. Consumers read only th
 complete, so a change that takes more than one write gets a new generation in every slice.
 """
 
-from __future__ import annotations
-
 import copy
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -16,7 +14,7 @@ from typing import Any
 
 from scheduler.core.model.resource_slices import fields, muster_reader
 
-Slice = dict[str, Any]
+type Slice = dict[str, Any]
 
 TIME_TOLERANCE_S = 1.0
 """The server keeps whole seconds."""

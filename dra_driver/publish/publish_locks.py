@@ -5,8 +5,6 @@ right to publish is a lock of the kernel's, so it is free when its holder dies. 
 holder looks at that and gives way, and takes the right again only when no instance has it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl

@@ -3,8 +3,6 @@
 The kubelet deletes all slices of a driver when it starts; the watch reports it, and they are back after `SETTLE_S`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Mapping, Sequence

@@ -4,8 +4,6 @@ A server whose gates are off drops fields without a word. Partitions that lost t
 so they are asked for on trial (``dryRun=All``) before the first of them is published.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import replace

@@ -4,8 +4,6 @@ It does not detect the GPU of a Jetson or of WSL 2, or a Radeon card with an old
 node the driver simulates GPUs, and leaves the real one alone.
 """
 
-from __future__ import annotations
-
 from dra_driver.device_sharing import mig_hardware
 from dra_driver.probe import pci, roots, sysfs
 

@@ -3,8 +3,6 @@
 The root of the simulated host is a folder of the driver that holds only this script, so no search finds a real file.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A probe whose devices are those of a machine model: always healthy and idle, with MIG instances in memory."""
 
-from __future__ import annotations
-
 import hashlib
 import threading
 from collections.abc import Sequence

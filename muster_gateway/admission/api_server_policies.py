@@ -8,8 +8,6 @@ The objects for requirements exist also while the policy has none, and then matc
 requirements, and the gateway can fill in later ones without the permission to create objects.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 

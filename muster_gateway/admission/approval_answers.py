@@ -3,8 +3,6 @@
 ``deploy/gateway/approvals.yaml`` says the same in CEL.
 """
 
-from __future__ import annotations
-
 import msgspec
 
 

@@ -7,8 +7,6 @@ After its creation only a pod's images can change. Images that were there before
 finalizer off a pod that is older than the requirement.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 

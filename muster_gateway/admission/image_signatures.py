@@ -7,8 +7,6 @@ Only the digest in what was signed counts. The name of the image in it is no pro
 logs and certificates are not looked at.
 """
 
-from __future__ import annotations
-
 import base64
 import functools
 import json

@@ -1,7 +1,5 @@
 """The fields of a pod that the admission webhooks read."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

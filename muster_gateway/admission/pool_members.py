@@ -6,8 +6,6 @@ the policy do. Of several pools the first of the policy counts.
 What the pod says of its own tenant or class does not count.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from muster_gateway.admission.pods import Pod
@@ -15,7 +13,7 @@ from muster_gateway.admission.reviews import Operation
 from muster_gateway.policies.policy_documents import Pool
 from scheduler.core.model import names
 
-Selectors = Mapping[str, Mapping[str, str]]
+type Selectors = Mapping[str, Mapping[str, str]]
 """The labels that each InferencePool selects, by its namespace and name."""
 
 

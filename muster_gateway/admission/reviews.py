@@ -1,7 +1,5 @@
 """JSON of AdmissionReview, version 1, for objects of any kind and for their changes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec
@@ -11,7 +9,7 @@ from scheduler.common.http import admission_review, extender_messages
 MAX_BYTES = 8 << 20
 """The API server takes bodies of 3 MiB, and a review of a change holds the object twice."""
 
-Operation = dict[str, Any]
+type Operation = dict[str, Any]
 
 
 class User(msgspec.Struct, gc=False):

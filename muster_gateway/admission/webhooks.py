@@ -3,8 +3,6 @@
 Each verdict is on record before it is given. A dry run leaves no record.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 Each operation can be cut at any point and repeated. The caller runs one at a time.
 """
 
-from __future__ import annotations
-
 import bisect
 import contextlib
 import gzip

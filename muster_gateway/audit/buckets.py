@@ -4,8 +4,6 @@ Credentials, region and endpoint come from where all programs of that kind look 
 ``AWS_REGION``, ``AWS_ENDPOINT_URL`` and their like, a web identity token, or the machine's role.
 """
 
-from __future__ import annotations
-
 import os
 import urllib.error
 import urllib.request

@@ -3,8 +3,6 @@
 The form is that of https://c2sp.org/tlog-checkpoint and https://c2sp.org/signed-note, which other tools read.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import contextlib

@@ -3,8 +3,6 @@
 `STATE` holds what was logged up to some size of the log. A new keeper reads it, and the entries behind that size.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any

@@ -4,8 +4,6 @@ GangPlacements hold plans, pods their nodes, ResourceClaims their devices. A GPU
 are observed first.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -17,7 +15,7 @@ from muster_gateway.audit import records
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import names
 
-Record = dict[str, Any]
+type Record = dict[str, Any]
 
 KINDS = {"plan": names.KIND, "binding": "Pod", "allocation": "ResourceClaim", "device": "ResourceClaim"}
 """Of each hook the kind of object that says what it decided."""

@@ -3,8 +3,6 @@
 A frame begins with a byte that UTF-8 never has, so that a reader finds the next one behind damaged bytes.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from dataclasses import dataclass

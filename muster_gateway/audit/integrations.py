@@ -10,8 +10,6 @@ One step writes in this order, and can be cut at any point:
 A step that was cut before 2 is done again from the journals; its files are written over.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import hashlib

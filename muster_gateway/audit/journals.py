@@ -7,8 +7,6 @@ A journal that is not `durable` leaves the flush to the keeper: its records surv
 takes those of the last second along.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import fcntl
@@ -34,7 +32,7 @@ ROOM = 1 << 20
 """Zeros that a durable journal writes ahead of its records. What is written over them changes no length, so its flush waits for
 these bytes alone, not for the journal of the file system, where all other files of the disk stand too."""
 
-Written = Callable[[OSError | None], None]
+type Written = Callable[[OSError | None], None]
 """Called when a record is on the disk, or with the error for which it may be lost."""
 
 

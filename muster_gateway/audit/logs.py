@@ -1,7 +1,5 @@
 """Reads an audit log from a folder or a bucket."""
 
-from __future__ import annotations
-
 import contextlib
 import gzip
 import hashlib

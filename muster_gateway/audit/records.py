@@ -4,8 +4,6 @@ Those who write records leave these out. This is the last guard. It never refuse
 come from clients.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

@@ -4,8 +4,6 @@ Each log has a folder of its own below the prefix, so that replicas, and a log t
 collide. The copy is not compressed, so that any reader of tlog-tiles can use the bucket as it is.
 """
 
-from __future__ import annotations
-
 import contextlib
 from concurrent import futures
 from pathlib import Path

@@ -4,8 +4,6 @@
 entries below a tile of level 0. The last file of each kind has ``.p/<width>`` at its end until it is full.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from muster_gateway.audit import trees
@@ -36,7 +34,7 @@ def large_path(digest: str) -> str:
     return f"large/{digest[:2]}/{digest}"
 
 
-Place = tuple[int | str, int, int]
+type Place = tuple[int | str, int, int]
 """Level, number and width of a tile, as `path` takes them."""
 
 

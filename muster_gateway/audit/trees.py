@@ -4,8 +4,6 @@ Hashes are kept in tiles of 256, the hash of each full tile in a tile of the nex
 hundred hashes: those of the unfinished tile of each level.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
@@ -15,7 +13,7 @@ TILE = 256
 
 EMPTY = hashlib.sha256(b"").digest()
 
-Node = Callable[[int, int], bytes]
+type Node = Callable[[int, int], bytes]
 """The hash of 2**height entries, by height and number from the left."""
 
 

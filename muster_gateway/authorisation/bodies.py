@@ -4,8 +4,6 @@ Rules decide by what is read here, and the server acts on what it reads itself. 
 another way is refused, not interpreted.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import re

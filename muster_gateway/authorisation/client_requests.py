@@ -4,8 +4,6 @@ A server may take the method, the path or the model from more places than one. W
 which one counts: the request is ambiguous.
 """
 
-from __future__ import annotations
-
 import re
 import urllib.parse
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Decides requests: identity, rules, approval, budget, rate, endpoints, and the record that has to be kept before the answer."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses
@@ -43,7 +41,7 @@ AWAY = "the API server is unreachable"
 UNPATCHED = "the gateway lacks Muster's filters; check that its EnvoyPatchPolicy is Programmed"
 
 
-Answer = Callable[[Decision], None]
+type Answer = Callable[[Decision], None]
 
 
 class Journal(Protocol):

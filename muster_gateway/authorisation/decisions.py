@@ -1,19 +1,19 @@
 """The result of an authorisation, independent of the protocol in which it is sent."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal
 
 from muster_gateway.principals.principals import ANONYMOUS, Principal
 
-Outcome = Literal["allowed", "unauthenticated", "denied", "awaits-approval", "limited", "unavailable"]
+type Outcome = Literal["allowed", "unauthenticated", "denied", "awaits-approval", "limited", "unavailable"]
 
-Cause = Literal["", "unknown-pool", "no-ready-pod", "other-tenants", "faulty-gpus", "long-hint", "unconfirmed-pick"]
+type Cause = Literal[
+    "", "unknown-pool", "no-ready-pod", "other-tenants", "faulty-gpus", "long-hint", "unconfirmed-pick"
+]
 """Why no endpoint may serve a request that the rules allow."""
 
-Remedy = Literal["log-in", "request-scopes", "await-approval", "retry", "none"]
+type Remedy = Literal["log-in", "request-scopes", "await-approval", "retry", "none"]
 
 REMEDIES: Mapping[Outcome, Remedy] = {
     "unauthenticated": "log-in",

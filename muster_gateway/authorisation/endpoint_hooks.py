@@ -3,8 +3,6 @@
 The tenant and the pool are those of the decision, which Envoy hands over as metadata. Nothing is read from headers.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any
 
@@ -15,7 +13,7 @@ from muster_gateway.endpoints import envoy_configs
 from muster_gateway.endpoints.hints import MAX_CACHED, Hints
 from muster_gateway.protocols.ext_proc import ext_proc_pb2, ext_proc_pb2_grpc
 
-Question = tuple[str, str]
+type Question = tuple[str, str]
 
 
 class ExternalProcessor(ext_proc_pb2_grpc.ExternalProcessorServicer):

@@ -1,7 +1,5 @@
 """Envoy's ``ext_authz`` over gRPC: a check becomes a request, a decision becomes an answer."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from typing import Any

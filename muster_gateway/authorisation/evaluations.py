@@ -4,8 +4,6 @@ The caller has to prove by a token that it is one of the policy's gateways: the 
 their rates.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Mapping
 from typing import Any

@@ -3,8 +3,6 @@
 Servers read forms in many ways. So only the plain form that clients write is read here, and every doubt is a refusal.
 """
 
-from __future__ import annotations
-
 import re
 import urllib.parse
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The headers that route or identify a request. Muster removes the client's, and sets its own."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Collection, Iterator, Mapping
 

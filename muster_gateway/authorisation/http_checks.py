@@ -10,8 +10,6 @@ This is an ASGI program without a framework, which would take as much processor 
 come here: `http_connections` answers those that arrive whole.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Mapping
 

@@ -5,8 +5,6 @@ the messages of ASGI would take as much processor time again. What comes in piec
 requests of another kind.
 """
 
-from __future__ import annotations
-
 import http
 import time
 from collections.abc import Mapping

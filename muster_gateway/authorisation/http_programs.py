@@ -1,7 +1,5 @@
 """The ASGI application of a worker's HTTP port."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """A worker's cache of the policy, keys, endpoints, approvals and budgets that the keeper process publishes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
 from typing import Any, Protocol

@@ -4,8 +4,6 @@ The remedy decides who has to read it. The client library logs in and requests s
 refusals of a tool are for the model, which sees only tool results.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from typing import Any

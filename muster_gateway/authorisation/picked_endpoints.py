@@ -4,8 +4,6 @@ A request can wait in the picker's queue for pods that don't exist yet, and thes
 only about an endpoint that was not known when the request was allowed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import time

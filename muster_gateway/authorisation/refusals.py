@@ -1,7 +1,5 @@
 """Refusals in the caller's protocol, so that its client library shows the reason."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """``muster-gateway api-key``."""
 
-from __future__ import annotations
-
 import json
 
 import click

@@ -1,7 +1,5 @@
 """``muster-gateway approve``: a person's answer to a ticket where there is no API server."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """``muster-gateway audit``: verifies, searches and replays the audit log."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import glob

@@ -1,7 +1,5 @@
 """``muster-gateway envoy``: checks an Envoy configuration, or prints one."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any, ClassVar

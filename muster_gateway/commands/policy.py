@@ -1,7 +1,5 @@
 """``muster-gateway policy``: a policy is checked before it is installed."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

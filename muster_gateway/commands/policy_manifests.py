@@ -1,7 +1,5 @@
 """``muster-gateway policy manifests``: the policy for pods as objects that the API server applies."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """``muster-gateway run``."""
 
-from __future__ import annotations
-
 import functools
 from typing import Any, ClassVar
 

@@ -1,7 +1,5 @@
 """``muster-gateway scaler``."""
 
-from __future__ import annotations
-
 import functools
 from typing import Any, ClassVar
 

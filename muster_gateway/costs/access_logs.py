@@ -1,7 +1,5 @@
 """Envoy's access log service: how long each request took and where it was served, joined with our decision."""
 
-from __future__ import annotations
-
 import time
 import urllib.parse
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence

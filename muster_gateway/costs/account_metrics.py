@@ -1,7 +1,5 @@
 """Metrics of the accounts. The sum over all replicas is the whole, of counters and of budgets alike."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

@@ -7,8 +7,6 @@ A request is known when the gateway reports it. So an interval is booked some ti
 longer has to be reported while it runs, or only its last part counts.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections import defaultdict

@@ -7,8 +7,6 @@ They are part of the ledger. Release f5088670 had a file for each replica, which
 Amounts are thousandths of a GPU times microseconds, as in `accounts`. Days are those of UTC.
 """
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Adds this replica's usage reports to the shared ledger, and tells its workers which tenants are over budget."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -1,7 +1,5 @@
 """Stores the ledger in a ConfigMap, or in a file without an API server. A write fails if the ledger has changed."""
 
-from __future__ import annotations
-
 import base64
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -5,8 +5,6 @@ unless another replica was first. So every second of a GPU is charged once, by w
 special. A leader would need an election, a channel between the replicas, and a handover of what it alone has heard.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping

@@ -5,8 +5,6 @@ pool and by the slot of time in which they were allowed. The gateway returns the
 are still on their way can't hide a loss or look like one. Only long requests are kept by their decision.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 

@@ -5,8 +5,6 @@ metadata, and returns it in the access log. Clients never see it. Each worker pr
 `reported_requests` can recognise a repeated report.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import secrets

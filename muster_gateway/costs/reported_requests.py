@@ -4,8 +4,6 @@ The ledger is too small for a list of decisions. But a worker numbers its receip
 reported numbers form a few ranges. The gaps between them are the requests that are still running, or whose report was lost.
 """
 
-from __future__ import annotations
-
 import bisect
 import itertools
 from collections.abc import Iterable, Iterator

@@ -4,8 +4,6 @@ A worker hears of it from Envoy's access log. It writes the record, and hands th
 the requests of all workers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import socket

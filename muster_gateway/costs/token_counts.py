@@ -1,7 +1,5 @@
 """The tokens of a request: what its response states, and estimates for the rest."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Devices of pods: which GPUs they are, and whether a fault keeps requests away from them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -11,7 +9,7 @@ from scheduler.core.model import devices, names, node_constraints
 from scheduler.core.model.machine_models import gpu_models
 from scheduler.core.model.resource_slices import fields
 
-DeviceId = tuple[str, str, str]
+type DeviceId = tuple[str, str, str]
 """Driver, pool and device."""
 
 FAULTY = ("NoSchedule", "NoExecute")

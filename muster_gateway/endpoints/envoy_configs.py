@@ -3,8 +3,6 @@
 Each setting that is not a matter of taste has its reason in `envoy_faults`, which finds configurations that lack it.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -124,7 +122,7 @@ REPORT_S = 5
 MCP_PATH = "/mcp"
 
 Address = tuple[str, int]
-Value = dict[str, Any]
+type Value = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)

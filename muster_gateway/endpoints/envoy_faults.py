@@ -4,8 +4,6 @@ Reads a configuration as Envoy starts with it, or a dump of its admin interface.
 takes both.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any

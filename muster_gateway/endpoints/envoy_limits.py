@@ -1,7 +1,5 @@
 """Finds defaults of Envoy that suit web traffic and not inference, and settings without which Muster's accounts are wrong."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Walks an Envoy configuration, keeping each value's path for messages. Fields may be in snake or camel case."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -35,7 +33,7 @@ class Part:
         return [Part((*self.place, *names, i), item) for i, item in enumerate(items if isinstance(items, list) else ())]
 
 
-Scopes = tuple[Part, Part, Part]
+type Scopes = tuple[Part, Part, Part]
 """A route, its virtual host, and its route configuration."""
 
 

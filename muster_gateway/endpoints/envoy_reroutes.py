@@ -4,8 +4,6 @@ Muster learns the pool from the route that a request has at the time of the chec
 afterwards, as a router by model name does. That is safe only if `route_guard.lua` then compares the two.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 

@@ -6,8 +6,6 @@ present or former tenant of the policy and the pool has no `callers`.
 A worker loads the published view once and answers from tables. The endpoint picker chooses among what is left.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

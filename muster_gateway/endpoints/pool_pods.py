@@ -4,8 +4,6 @@ Only ready pods get requests. But a pod holds its GPUs while it loads its model,
 request after it has ended, when its pod may be gone and another pod may have the address.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any

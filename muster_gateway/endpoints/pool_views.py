@@ -5,8 +5,6 @@ References
 Gateway API Inference Extension: which pods count, and their active ports. An endpoint picker knows the same endpoints.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Follows what the endpoints of pools depend on, and publishes the view of them and the pods that have ended."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterable, Mapping
@@ -39,7 +37,7 @@ DAY_S = 86_400.0
 
 MAX_ENDED = 200_000
 
-Publish = Callable[[str, Any, float], None]
+type Publish = Callable[[str, Any, float], None]
 """Gets topic, value, and until when the value is known to be true: a time that has passed while the server is away."""
 
 log = structlog.get_logger()

@@ -4,8 +4,6 @@ An MCP call takes one use for all its rounds. A client can dress any request up 
 that would run the tool again. So each later round needs a *pause*: the gateway's report that the server requested input.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable
@@ -15,7 +13,7 @@ from typing import Literal, Protocol
 from muster_gateway.policies import rate_limits
 from muster_gateway.policies.approvals import Answer
 
-Use = Literal["taken", "used up", "not paused", "unknown"]
+type Use = Literal["taken", "used up", "not paused", "unknown"]
 
 WAIT_S, POLL_S = 1.5, 0.1
 """A later round usually arrives before the report of its pause, and waits for it. Envoy's timeout has to be longer."""

@@ -4,8 +4,6 @@ A ticket stands for one action of one principal under one rule. Equal requests h
 makes no new one, and an agreement can't be used for anything else.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping
@@ -16,7 +14,7 @@ from muster_gateway.policies import request_details
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Principal
 
-State = Literal["open", "approved", "denied"]
+type State = Literal["open", "approved", "denied"]
 
 FORMER_LENGTH = 22
 """Tickets of release f5088670 are the beginning of today's, if the request has no details. With so few bits a client could

@@ -3,8 +3,6 @@
 Only comparisons of a name with literal text are examined. Anything else may be true for some request, and passes.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Compiles a GatewayPolicy's rules, and evaluates them for a request."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Sequence

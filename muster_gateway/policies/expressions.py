@@ -4,8 +4,6 @@ Every name that a rule may read is declared, with its type. So a misspelt one is
 first request comes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A request to be authorised, independent of the protocol in which the gateway sent it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

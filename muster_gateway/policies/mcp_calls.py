@@ -4,8 +4,6 @@ Since protocol 2026-07-28, a server can answer a call with a request for input. 
 input, under a new ID. Each such request is a *round* of the same call.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Finds tenants, and entries of tenants, to which no principal can belong. Their limits would apply to nobody."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from muster_gateway.policies import comparisons, tenants

@@ -1,7 +1,5 @@
 """The URL paths at which a request runs a model. Rules, limits and charges all use these patterns."""
 
-from __future__ import annotations
-
 import re
 
 NO_MODEL = re.compile(

@@ -4,8 +4,6 @@
 a gateway that refused to start after an upgrade would refuse every request.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

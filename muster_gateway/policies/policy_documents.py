@@ -1,7 +1,5 @@
 """``GatewayPolicy``: whom the gateway trusts, and who may use what."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 import pydantic

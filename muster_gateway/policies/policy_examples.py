@@ -1,7 +1,5 @@
 """``GatewayPolicyExamples``: test cases for a policy, each a request with its expected decision."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path

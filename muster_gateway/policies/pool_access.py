@@ -5,8 +5,6 @@ denied, because another filter may still change the route by the model. The exce
 route's pool with the authorised one: there the model decides, and a request to a tool needs no pool at all.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

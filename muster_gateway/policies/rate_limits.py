@@ -3,8 +3,6 @@
 A bucket holds tokens and fills at a steady rate.
 """
 
-from __future__ import annotations
-
 import math
 import struct
 from dataclasses import dataclass

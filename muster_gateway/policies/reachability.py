@@ -4,8 +4,6 @@ An expression is expanded into cases, each a set of conditions that all hold. A 
 text is known only to equal itself. So some unreachable rules are missed, but a reachable one is never reported.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections.abc import Hashable, Iterable, Iterator
@@ -32,7 +30,7 @@ class _Condition(NamedTuple):
         return _Condition(self.subject, not self.holds, self.text, self.test)
 
 
-_Case = tuple[_Condition, ...]
+type _Case = tuple[_Condition, ...]
 
 _NO_BODY_HAS: tuple[_Case, ...] = (
     (_Condition("request.model", False), _Condition("request.action", False, "infer")),

@@ -3,8 +3,6 @@
 A ticket covers these texts, and the approver sees them. So the lists here name what is left out, not what is included.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -1,7 +1,5 @@
 """OAuth scopes: which ones a rule wants, and which ones would turn a refusal into an allowed request."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 

@@ -3,8 +3,6 @@
 A rule that denies a path could otherwise be passed by a client that writes the path in another way.
 """
 
-from __future__ import annotations
-
 import re
 
 ENCODED = ("%2e", "%2f", "%5c", "%00", "%25")

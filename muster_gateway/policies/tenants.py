@@ -1,7 +1,5 @@
 """Finds a principal's tenant from the policy's identity patterns, groups and claims."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """API keys. A policy holds only their SHA-256: a key has 256 random bits, so a slow hash would add nothing."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import secrets

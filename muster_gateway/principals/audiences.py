@@ -1,7 +1,5 @@
 """Where a token is valid. An audience that is a URL names one server (RFC 8707); any other names the whole gateway."""
 
-from __future__ import annotations
-
 import re
 import urllib.parse
 from collections.abc import Collection, Mapping

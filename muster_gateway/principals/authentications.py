@@ -1,7 +1,5 @@
 """Combines a request's certificate, token and API key into one principal."""
 
-from __future__ import annotations
-
 import dataclasses
 import urllib.parse
 from typing import Protocol

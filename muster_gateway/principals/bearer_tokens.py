@@ -3,8 +3,6 @@
 The subject decides the kind: a SPIFFE ID is proved only by the keys of its trust domain, whatever the token names as issuer.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Mapping
 from typing import Any

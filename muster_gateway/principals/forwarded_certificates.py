@@ -4,8 +4,6 @@ Elements are separated by commas, the last being that of the nearest hop; an ele
 semicolons. Values with such signs are quoted.
 """
 
-from __future__ import annotations
-
 import re
 import urllib.parse
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Parses public keys from JWK sets, SPIFFE bundles and PEM, and verifies signatures with them."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json
@@ -17,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from muster_gateway.principals.principals import UnknownPrincipal
 from muster_gateway.principals.signed_tokens import SignedToken
 
-JwkSet = Sequence[Mapping[str, Any]]
+type JwkSet = Sequence[Mapping[str, Any]]
 
 PUBLIC = ("kty", "kid", "use", "alg", "crv", "x", "y", "n", "e")
 """Fields that are kept. A private key in a public set stays out of what is published."""

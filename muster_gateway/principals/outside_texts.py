@@ -1,7 +1,5 @@
 """Fetches a key source once: a file, a ConfigMap's value, the API server's keys, or a URL."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """The authenticated client of a request, in one form for every kind of credential."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field

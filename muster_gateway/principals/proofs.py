@@ -1,7 +1,5 @@
 """Caches verified credentials until they expire, because checking a signature costs a hundred look-ups."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -12,8 +10,8 @@ from muster_gateway.principals.trust_documents import Bearer
 
 SIZE = 16_384
 
-Kind = Literal["peer", "described", "forwarded", "authorization"]
-Key = tuple[Kind, bytes]
+type Kind = Literal["peer", "described", "forwarded", "authorization"]
+type Key = tuple[Kind, bytes]
 
 
 @dataclass(frozen=True, slots=True)

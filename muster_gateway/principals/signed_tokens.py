@@ -4,8 +4,6 @@ Decoders that forgive let one token have many texts, or mean one thing here and 
 canonical, and a name appears once in an object.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Mapping

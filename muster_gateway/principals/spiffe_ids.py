@@ -3,8 +3,6 @@
 The parser of the library `spiffe` lowers the case of trust domains, so two texts would be one identity.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from dataclasses import dataclass

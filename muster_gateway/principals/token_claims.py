@@ -1,7 +1,5 @@
 """Rules for the claims of every token: time, audience, text, and who acts for whom."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The field ``trust`` of a GatewayPolicy: the accepted API keys, issuers and trust domains, and their key sources."""
 
-from __future__ import annotations
-
 import collections
 import datetime
 from typing import Annotated, Literal

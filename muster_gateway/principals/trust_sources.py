@@ -1,7 +1,5 @@
 """Reloads the public keys and image signatures that the policy refers to, and publishes them to the workers."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math
@@ -33,11 +31,11 @@ FAILING = prometheus_client.Gauge(
     registry=None,
 )
 
-Kind = Literal["trustDomains", "issuers", "imageSignatures"]
-Owner = tuple[Kind, str]
-Publish = Callable[[Mapping[str, Any]], None]
+type Kind = Literal["trustDomains", "issuers", "imageSignatures"]
+type Owner = tuple[Kind, str]
+type Publish = Callable[[Mapping[str, Any]], None]
 
-Answer = tuple[Mapping[str, Any], float]
+type Answer = tuple[Mapping[str, Any], float]
 """A source's response in its published form, and the seconds until the source is queried again."""
 
 

@@ -4,8 +4,6 @@ The topic is ``{"trustDomains": {NAME: SET}, "issuers": {ISSUER: SET}}``, and a 
 after that time (since 1970) the keys are too old to count. It has more, which `trust_sources` and `image_signatures` read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any

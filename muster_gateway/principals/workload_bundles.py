@@ -1,7 +1,5 @@
 """The bundle of a trust domain from a SPIFFE Workload API, updated each time that the API rotates it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Iterable

@@ -1,7 +1,5 @@
 """X.509-SVIDs: certificates whose one URI is the SPIFFE ID of a workload."""
 
-from __future__ import annotations
-
 import datetime
 import math
 from collections.abc import Sequence

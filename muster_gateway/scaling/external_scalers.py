@@ -1,7 +1,5 @@
 """KEDA's protocol: the metric is the number of replicas to ask for, and its target is 1 for each."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
@@ -26,7 +24,7 @@ ANSWER_S = 25.0
 UNANSWERED = (*errors.FAILED, scheduler_client.Unreachable, scheduler_client.Refused)
 """What it means that nobody knows how many replicas can run."""
 
-Context = grpc.aio.ServicerContext[Any, Any]
+type Context = grpc.aio.ServicerContext[Any, Any]
 
 log = structlog.get_logger()
 

@@ -4,8 +4,6 @@ A pending replica is the only way to get the GPUs of a job that ends, or a node 
 would stay pending. Capacity counts only after a while, since other services may need it again a moment later.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 from typing import Any

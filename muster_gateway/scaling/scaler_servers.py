@@ -1,7 +1,5 @@
 """The two servers of ``muster-gateway scaler``: gRPC for KEDA, HTTP for Prometheus."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

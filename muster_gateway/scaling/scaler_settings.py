@@ -1,7 +1,5 @@
 """Settings of ``muster-gateway scaler``; each is an option, a variable ``MUSTER_<NAME>``, and a key of the settings file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Literal
 

@@ -4,8 +4,6 @@ Only the conditions of the requirements are written. Creating objects or changin
 permissions with which the gateway could alter any object of the cluster.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math
@@ -39,7 +37,7 @@ PLURALS = {
 }
 UNCOMPARED = ("apiVersion", "kind", "clientConfig", "timeoutSeconds")
 
-Objects = Mapping[tuple[str, str], JsonDict]
+type Objects = Mapping[tuple[str, str], JsonDict]
 """By kind and name."""
 
 log = structlog.get_logger()

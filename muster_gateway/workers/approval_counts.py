@@ -1,7 +1,5 @@
 """Uses of approvals, counted at their objects: replicas share them, and a new pod knows what was done before."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time
@@ -54,7 +52,7 @@ ANSWER_S = 10.0
 REPORT_S = 6.0
 """How long a round waits for another replica to store its pause. Only gateways that send a request ID wait so long."""
 
-_Work = Callable[[client.Client], Awaitable[Use]]
+type _Work = Callable[[client.Client], Awaitable[Use]]
 
 log = structlog.get_logger()
 

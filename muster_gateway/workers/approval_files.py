@@ -3,8 +3,6 @@
 ``tickets/TICKET.json`` is what a worker asks, ``answers/TICKET.json`` is what ``muster-gateway approve`` has answered.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from pathlib import Path

@@ -5,8 +5,6 @@ ticket and their answers are the same for all replicas. An answer counts from th
 the clock of the person who answers may be wrong.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time
@@ -44,7 +42,7 @@ LONGEST = request_details.LONGEST
 PRIVATE = ("arguments", *request_details.NAMES)
 """What approvers see of a request beside the fields that rules read."""
 
-Publish = Callable[[str, Any, float], None]
+type Publish = Callable[[str, Any, float], None]
 
 log = structlog.get_logger()
 

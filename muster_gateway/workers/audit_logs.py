@@ -1,7 +1,5 @@
 """Maintains the audit log in the keeper process: merges the journals, adds the cluster's decisions, and uploads a copy."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import time

@@ -1,7 +1,5 @@
 """Certificates of the servers: files that change while the program runs, or a Secret that Muster keeps itself."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Follows the objects into which scheduler and driver write their decisions, for the audit log."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

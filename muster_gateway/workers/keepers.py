@@ -1,7 +1,5 @@
 """A replica's parent process. It watches policy, keys, pods and approvals for the workers, and writes the audit log."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

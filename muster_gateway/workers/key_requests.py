@@ -1,7 +1,5 @@
 """A worker that meets an unknown key ID asks the keeper to read the issuer's keys again, and holds the request meanwhile."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

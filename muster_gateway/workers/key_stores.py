@@ -1,7 +1,5 @@
 """Stores private keys by name, in a Secret or in a folder. A stored key is never replaced, so the first writer wins."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ prometheus_client reads the environment when it is imported. So the keeper sets 
 and reads their files itself.
 """
 
-from __future__ import annotations
-
 import prometheus_client
 
 from muster_gateway.authorisation.decisions import STATUS, Decision

@@ -1,7 +1,5 @@
 """Probes and metrics of all processes, on the keeper's port."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import prometheus_client

@@ -1,7 +1,5 @@
 """Reloads the policy file when it changes, as a mounted ConfigMap does."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path

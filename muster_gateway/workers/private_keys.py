@@ -3,8 +3,6 @@
 Neither is stored in the log's folder, so that a person who can read or change the log can't sign another one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import secrets

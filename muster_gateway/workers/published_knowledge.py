@@ -3,8 +3,6 @@
 Keys and endpoints are read with the policy's help. So a new policy rebuilds both.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any

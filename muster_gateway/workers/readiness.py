@@ -1,7 +1,5 @@
 """Whether a worker can decide, for the kubelet's probe and for Envoy's health checks."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

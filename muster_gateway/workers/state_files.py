@@ -4,8 +4,6 @@ Workers answer from memory and never wait for the outside. Each file says until 
 its knowledge is while the keeper or the API server is away.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -16,9 +14,9 @@ import orjson
 
 from scheduler.common import files
 
-Topic = Literal["policy", "trust", "endpoints", "pods", "approvals", "budgets", "tenants", "keys", "unsigned"]
+type Topic = Literal["policy", "trust", "endpoints", "pods", "approvals", "budgets", "tenants", "keys", "unsigned"]
 
-Stamp = tuple[int, int]
+type Stamp = tuple[int, int]
 
 
 def publish(folder: Path, topic: str, value: Any, now: float) -> None:

@@ -1,7 +1,5 @@
 """Keeps the worker processes running."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Passes requests that need approval from a worker to the keeper, as one file for each ticket."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from pathlib import Path
 

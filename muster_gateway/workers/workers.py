@@ -4,8 +4,6 @@ Envoy holds one connection to an address for each of its threads. So each worker
 gateway that knows them all share out its checks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

@@ -20,7 +20,7 @@ MAX_VALUES = 1_000_000
 
 MAX_DEPTH = 64
 
-Place = tuple[str | int, ...]
+type Place = tuple[str | int, ...]
 
 STRICT = pydantic.ConfigDict(
     frozen=True, extra="forbid", alias_generator=alias_generators.to_camel, populate_by_name=True

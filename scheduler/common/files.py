@@ -1,7 +1,5 @@
 """Atomic and durable writes, and file locks: after a crash a file has its old contents or the new ones."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -5,7 +5,8 @@ The modules that declare commands and options import everything else like this::
     with lazy_imports.deferred():
         from scheduler.programs.service import app
 
-Such a file needs ``from __future__ import annotations``, and can defer only modules, not classes or functions.
+Such a file can defer only modules, not classes or functions. A dataclass evaluates the annotations of its fields, so a
+file in which these name a deferred module needs ``from __future__ import annotations``.
 `importlib.util.LazyLoader` would not do: it changes the module for all importers.
 """
 

@@ -1,7 +1,5 @@
 """Command-line options from a settings model: each field is an option, a variable ``MUSTER_<NAME>`` and a key of the file."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import Any, Literal, get_args, get_origin

@@ -1,7 +1,5 @@
 """Reads the files that people save: compressed with gzip or not, and in UTF-8, UTF-16, UTF-32 or Windows-1252."""
 
-from __future__ import annotations
-
 import contextlib
 import gzip
 import io

@@ -1,6 +1,6 @@
 """A client for the scheduler's HTTP API, through the API server's service proxy or at a direct address."""
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 (dataclasses would load the deferred modules)
 
 import contextlib
 from collections.abc import AsyncIterator, Mapping
@@ -46,7 +46,7 @@ TOKEN = "X-Muster-Token"
 TOKEN_S = 600
 """The shortest token lifetime that the API server allows."""
 
-Answer = dict[str, Any]
+type Answer = dict[str, Any]
 
 
 class Unreachable(Exception):

@@ -32,8 +32,8 @@ PARSE, INVALID, NO_METHOD, BAD_PARAMETERS, INTERNAL, NO_VERSION = -32700, -32600
 AT_ONCE = 8
 """The number of messages handled concurrently."""
 
-Answer = dict[str, Any]
-Ask = Callable[[str, Mapping[str, str], bytes | None], Answer]
+type Answer = dict[str, Any]
+type Ask = Callable[[str, Mapping[str, str], bytes | None], Answer]
 """Sends (path, query parameters, body) to the scheduler and returns its response."""
 
 

@@ -4,8 +4,6 @@ Exit codes: 0 done; 1 it failed; 2 it was called wrongly; 3 the scheduler can't 
 5 ``whatif``: it would not fit.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 

@@ -3,8 +3,6 @@
 It prints one candidate per line, with its description after a tab, and then a directive: 4 disables file completion.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 

@@ -45,7 +45,7 @@ STUCK_S = 600.0
 """How long a gang may be Allocating before it counts as stuck. Writing a plan normally takes seconds."""
 
 
-Ask = Callable[[str], Awaitable[scheduler_client.Answer]]
+type Ask = Callable[[str], Awaitable[scheduler_client.Answer]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from scheduler.controller.messages import link_messages, node_drawings
 from scheduler.core.placement.links import node_trees
 from scheduler.kubectl import tables
 
-Answer = Mapping[str, Any]
+type Answer = Mapping[str, Any]
 
 QUALITIES = {"best": "best possible", "worse": "not the best", "unknown": "unknown"}
 

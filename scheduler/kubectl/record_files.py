@@ -18,7 +18,7 @@ FILES = (TRACE, "fleet.json", "state.json")
 SETUP_FILES = ("tenants.json", "policies.json")
 """The files of every record, and those that it may have. They are repeated here because `records` needs the extra `sim`."""
 
-Files = Mapping[str, bytes]
+type Files = Mapping[str, bytes]
 
 
 async def fetch(where: scheduler_client.Location, namespace: str, observer: str = "") -> Files:

@@ -9,7 +9,7 @@ from scheduler.controller.messages import node_drawings, wording
 from scheduler.core.model import reasons
 from scheduler.kubectl import link_views, tables
 
-Answer = Mapping[str, Any]
+type Answer = Mapping[str, Any]
 
 HELD_ELSEWHERE = {
     "heldByPlugin": "held by the device plugin",

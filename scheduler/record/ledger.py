@@ -39,7 +39,7 @@ def check(log: logs.Log) -> Iterator[Violation]:
         yield from (Violation(entry.number, *broken) for broken in ledger.apply_and_audit_entry(entry))
 
 
-_Violations = Iterator[tuple[str, str]]
+type _Violations = Iterator[tuple[str, str]]
 
 _PLUGIN_GPU = "a GPU of the device plugin"
 """Only the kubelet knows which of these a pod has. The indices in a log are arbitrary, so only their number counts."""

@@ -30,7 +30,7 @@ KINDS: dict[str, type] = {kind.__name__: kind for kind in events.Event.__args__}
 
 _WITH_GANG = (events.GangSubmitted, events.GangChanged, events.GangHidden, events.Adopted)
 
-LoadFleet = Callable[[str], bytes]
+type LoadFleet = Callable[[str], bytes]
 
 
 @dataclass(frozen=True, slots=True)

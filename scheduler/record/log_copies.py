@@ -26,8 +26,8 @@ MAX_DECODED_BYTES = 128 << 20
 """The size above which `decode_batch` refuses a batch."""
 
 Term = Annotated[str, msgspec.Meta(pattern=r"^[0-9A-Za-z][-._0-9A-Za-z]*\Z")]
-Digest = Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{32}\Z")]
-Count = Annotated[int, msgspec.Meta(ge=0)]
+type Digest = Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{32}\Z")]
+type Count = Annotated[int, msgspec.Meta(ge=0)]
 
 
 class Position(msgspec.Struct, frozen=True):

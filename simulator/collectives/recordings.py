@@ -4,8 +4,6 @@ Run times are scaled from that bandwidth, not from the best one of the replayed 
 same node in every fleet, and two fleets can be compared.
 """
 
-from __future__ import annotations
-
 import functools
 import math
 from collections.abc import Sequence

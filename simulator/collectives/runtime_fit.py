@@ -16,7 +16,7 @@ import yaml
 from numpy.typing import NDArray
 from scipy import optimize
 
-Floats = NDArray[np.float64]
+type Floats = NDArray[np.float64]
 
 LARGE_BYTES = 1 << 20
 BINS_PER_DOUBLING = 2

@@ -19,7 +19,7 @@ LISTED = 50
 
 LINE_LENGTH = 2000
 
-Progress = Callable[[str, str], AbstractContextManager[Callable[[int, int], None]]]
+type Progress = Callable[[str, str], AbstractContextManager[Callable[[int, int], None]]]
 
 
 def compare(folder: Path, policy: str, as_json: bool, progress: Progress) -> None:

@@ -4,8 +4,6 @@ Compiled code makes the same decisions, but has no decision log, no wait reasons
 GPU models. Up to `AUTO_JOBS` it is therefore chosen only for an output that has none of those.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass

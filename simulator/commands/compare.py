@@ -1,6 +1,6 @@
 """``muster-sim compare``: several policies on the same scenarios."""
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 (dataclasses would load the deferred modules)
 
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """The output that all commands share: errors about the user's input, progress and tables on the terminal, and JSON."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterable, Iterator

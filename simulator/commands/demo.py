@@ -1,7 +1,5 @@
 """``muster-sim demo``: compares Muster with Kueue on generated jobs, and needs no input files."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import functools

@@ -1,7 +1,5 @@
 """``muster-sim explain``: shows why one job of a replay waited, and why it got its placement."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """``muster-sim fleet``: show, tree, export, validate."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 

@@ -1,6 +1,6 @@
 """The options that ``replay``, ``compare`` and ``explain`` share, and the loading of the files that they name."""
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 (dataclasses would load the deferred modules)
 
 import collections
 import datetime

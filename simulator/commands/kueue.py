@@ -1,7 +1,5 @@
 """``muster-sim kueue``: simulates which workloads Kueue admits, and in which order."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from pathlib import Path

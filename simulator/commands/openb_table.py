@@ -1,7 +1,5 @@
 """``muster-sim openb-table``: the published packing experiment, run here, beside its published results."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any

@@ -1,6 +1,6 @@
 """``muster-sim plan``: compares what-if cases, and finds the number of machines that meets a goal."""
 
-from __future__ import annotations
+from __future__ import annotations  # noqa: TID251 (dataclasses would load the deferred modules)
 
 import collections
 import functools

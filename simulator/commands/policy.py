@@ -1,7 +1,5 @@
 """``muster-sim policy``: list, show, validate, expect."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

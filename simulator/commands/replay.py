@@ -1,7 +1,5 @@
 """``muster-sim replay``: replays one trace on one fleet under one policy, and reports the outcome."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 import sys

@@ -1,7 +1,5 @@
 """Lets TRACE be the folder of a saved record, whose nodes and set-up then are the defaults of a command's options."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import click

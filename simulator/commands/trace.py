@@ -1,7 +1,5 @@
 """``muster-sim trace``: summary, convert, generate."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from pathlib import Path

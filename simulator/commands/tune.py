@@ -1,7 +1,5 @@
 """``muster-sim tune``: the queue rule, starvation timeout and policy weights that suit a trace."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

@@ -10,7 +10,7 @@ from simulator.trace import caveats
 from simulator.trace.formats import kubernetes
 
 GPU = "nvidia.com/gpu"
-Item = Mapping[str, Any]
+type Item = Mapping[str, Any]
 
 
 def listed(source: document.Document) -> list[Item]:

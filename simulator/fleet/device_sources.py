@@ -16,7 +16,7 @@ from scheduler.core.model.resource_slices import (
     whole_reader,
 )
 
-Item = Mapping[str, Any]
+type Item = Mapping[str, Any]
 
 
 @dataclass(slots=True)

@@ -18,7 +18,7 @@ LEVEL_LABELS = levels.merge_topology_label_orders(())
 UNOFFERED = "with GPUs that are left out, as they are neither allocatable nor in a ResourceSlice of the dump"
 NO_NODE = "left out: the dump has their ResourceSlices, but no Node"
 
-Item = Mapping[str, Any]
+type Item = Mapping[str, Any]
 
 
 def read(file: str, data: bytes, level_labels: tuple[str, ...] = LEVEL_LABELS) -> fabrics.Fabric:

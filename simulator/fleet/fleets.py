@@ -1,7 +1,5 @@
 """Loads the fleet that ``--fleet`` names: a preset, a Fleet document, a list of machines, or a dump of a cluster."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from scheduler.common import document, lazy_imports, saved_files

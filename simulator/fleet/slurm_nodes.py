@@ -22,7 +22,7 @@ RECORD = re.compile(r"^NodeName=", re.M)
 PAIR = re.compile(r"(?:^|\s)([A-Za-z]\w*)=(.*?)(?=\s+[A-Za-z]\w*=|\s*$)", re.S)
 JSON = re.compile(r'"(?:real_memory|sinfo)"\s*:')
 
-Item = Mapping[str, Any]
+type Item = Mapping[str, Any]
 
 
 def is_list(head: str) -> bool:

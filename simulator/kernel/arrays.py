@@ -13,7 +13,7 @@ from scheduler.core.placement.pricing import speed_prices
 from scheduler.core.placement.score import fragmentation
 from scheduler.core.snapshot import snapshots, topologies
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 RULE_NUMBERS: dict[scoring_policies.PodRule, int] = {name: number for number, name in enumerate(scorings.RULES)}
 

@@ -17,8 +17,8 @@ from simulator.kernel import jit, references, replay
 from simulator.kernel.quick import states
 from simulator.kernel.replay import NO_ROOM, NOBODY, NOW
 
-Ints = NDArray[np.int64]
-Floats = NDArray[np.float64]
+type Ints = NDArray[np.int64]
+type Floats = NDArray[np.float64]
 
 RUNNING, ENDED, STEPS = range(3)
 """Indexes into ``Backfill.sizes``: the entries of `by_end`, of `gone`, and of the timetable."""

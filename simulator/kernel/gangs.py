@@ -18,7 +18,7 @@ from scheduler.core.snapshot.rings import HALF_PACE_MB_S
 from simulator.kernel import jit, rules, tree
 from simulator.kernel.rows import is_lost, logged
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 NO_LIMIT = 1 << 40
 

@@ -7,7 +7,7 @@ from numpy.typing import NDArray
 
 from simulator.kernel import arrays, fragmentation, jit, rows, rules
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 
 class Series(NamedTuple):

@@ -23,8 +23,8 @@ from simulator.kernel import (
     uneven_gangs,
 )
 
-Ints = NDArray[np.int64]
-Floats = NDArray[np.float64]
+type Ints = NDArray[np.int64]
+type Floats = NDArray[np.float64]
 
 ARRIVED, HEAP, STARTS, FREE, WAITING, DONE, HANDLED, VERSION, USED, BEGUN, PLACE, WAKES, PAUSE = range(13)
 """Indexes into ``Run.totals``.

@@ -16,7 +16,7 @@ BLOCK = 32
 NONE = 1 << 61
 """Cost of a node that can't take the pod."""
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 
 class Rows(NamedTuple):

@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 
 from simulator.kernel import jit, tree
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 UNKNOWN = -1.0
 

@@ -16,7 +16,7 @@ from scheduler.core.placement.score import domain_tie_breaks
 from scheduler.core.snapshot import fabrics, topologies
 from simulator.kernel import arrays, jit
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 NOTHING: Ints = np.zeros(0, dtype=np.int64)
 

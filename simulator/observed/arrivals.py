@@ -32,7 +32,7 @@ CELL_S = STARTUP_S // 2
 GROWTH = 1.1
 """A job that used more than its GPUs times its run time by this factor has grown."""
 
-Counts = NDArray[np.int64]
+type Counts = NDArray[np.int64]
 
 
 class Treatment(StrEnum):

@@ -29,7 +29,7 @@ NOTES = (
     "jobs, save the record with --save FOLDER, and run: muster-sim compare FOLDER --policy FILE",
 )
 
-Runs = Sequence[histories.Job]
+type Runs = Sequence[histories.Job]
 """The rows of one job, which was queued again after each but the last."""
 
 

@@ -37,7 +37,7 @@ RESUMING = replace(
 QUEUE = replace(defaults.INSTALLED, shrink=False)
 """The default queue. Gangs are preempted whole, because a record does not show how fast they run with fewer pods."""
 
-Progress = Callable[[int, int], None]
+type Progress = Callable[[int, int], None]
 """Takes the jobs that are done, and all jobs."""
 
 

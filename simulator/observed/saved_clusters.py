@@ -1,7 +1,5 @@
 """Reads the jobs of a saved record together with its cluster, whose nodes and Tenants may have changed over time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from pathlib import Path

@@ -20,7 +20,7 @@ DECIDING = {"meanCompletionS": 0.05, "weightedCompletionS": 0.05, "gpuHours": 0.
 LEAST_SHARE = 0.005
 """Of the GPU time in service, for figures in GPU-hours."""
 
-Change = Literal["better", "worse", "same", "slight", ""]
+type Change = Literal["better", "worse", "same", "slight", ""]
 Verdict = Literal["gain", "mixed", "loss", "no-gain", "no-jobs"]
 
 

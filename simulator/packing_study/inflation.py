@@ -22,10 +22,10 @@ from simulator.trace import jobs
 if kernel.AVAILABLE:
     from simulator.kernel import arrays, inflate
 
-Ints = NDArray[np.int64]
-Floats = NDArray[np.float64]
+type Ints = NDArray[np.int64]
+type Floats = NDArray[np.float64]
 
-Pieces = Iterable[tuple[scorings.Scoring, Ints]]
+type Pieces = Iterable[tuple[scorings.Scoring, Ints]]
 """Consecutive parts of the submissions, each with the scoring that places it."""
 
 TUNING = 1.3

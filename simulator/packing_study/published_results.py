@@ -33,7 +33,7 @@ class Cell:
     std: float
 
 
-Key = tuple[str, str, int]
+type Key = tuple[str, str, int]
 """Workload, our policy name, arrived load in per cent."""
 
 

@@ -51,7 +51,7 @@ class Study:
                 yield workload, name
 
 
-Figures = list[tuple[NDArray[np.float64], NDArray[np.int64]]]
+type Figures = list[tuple[NDArray[np.float64], NDArray[np.int64]]]
 """Of one workload and seed: unallocated GPUs by load, and refused pods by kind, per policy."""
 
 

@@ -16,7 +16,7 @@ from simulator.planning import demands, goals, machine_terms
 from simulator.report import figures
 from simulator.trace import jobs
 
-Stopped = Callable[[], bool]
+type Stopped = Callable[[], bool]
 
 HOUR_S = 3600.0
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from simulator import workers
 from simulator.planning import batches, cases, goals, tables
 
-Figures = dict[str, float]
+type Figures = dict[str, float]
 
 
 def seeds(case: cases.Case, draws: int, is_purchase: bool) -> range:

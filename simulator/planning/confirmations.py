@@ -8,8 +8,8 @@ from collections.abc import Callable, Mapping, Sequence
 
 from simulator.planning import goals
 
-Enough = Callable[[int], bool]
-Search = Callable[[Enough], int | None]
+type Enough = Callable[[int], bool]
+type Search = Callable[[Enough], int | None]
 
 
 def near(guess: int | None, most: int, is_thorough: bool = True) -> Search:

@@ -7,7 +7,7 @@ from typing import Any
 from simulator.planning import cases, goals, mixes, plan_answers, purchases, searches, tables
 from simulator.report import sheet, units
 
-ByCase = Mapping[str, plan_answers.Drawn]
+type ByCase = Mapping[str, plan_answers.Drawn]
 """The figures of a plan's cases by their names."""
 
 

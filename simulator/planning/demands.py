@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from simulator.trace import jobs, pods
 
-Mask = NDArray[np.bool_]
+type Mask = NDArray[np.bool_]
 
 DAY_S = 86_400.0
 WEEK_S = 7 * DAY_S

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from simulator.planning import batches, cases, confirmations, goals, purchases, searches
 from simulator.trace import jobs
 
-Purchase = dict[str, int]
+type Purchase = dict[str, int]
 """Machines by model."""
 
 MOST_MIXES = 64

@@ -9,7 +9,7 @@ from simulator.planning import cases, demands, goals, machine_terms, mixes, plan
 from simulator.report import units
 from simulator.trace import jobs, summary
 
-Drawn = Sequence[tables.Values]
+type Drawn = Sequence[tables.Values]
 """The figures of a case for each demand, the recorded one first."""
 
 NOTICED = 0.05

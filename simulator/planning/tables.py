@@ -33,7 +33,7 @@ CHANGES = {
 
 MONTH_H = 730.0
 
-Values = Mapping[str, float]
+type Values = Mapping[str, float]
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from simulator.planning import cases, demands
 from simulator.report import units
 from simulator.trace import jobs
 
-Rows = NDArray[np.bool_]
+type Rows = NDArray[np.bool_]
 
 ROUNDING_S = 2.0
 """Records are in whole seconds, so a job may seem to start before the one that it follows has ended."""

@@ -1,7 +1,5 @@
 """Computes summary statistics and curves from the outcome of a replay."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -15,7 +13,7 @@ from simulator.trace import jobs, summary
 with lazy_imports.deferred():  # Workers compute figures, and draw nothing.
     from simulator.report import plots
 
-Rows = NDArray[np.bool_]
+type Rows = NDArray[np.bool_]
 
 BOUNDED_S = 600.0
 """Shorter run times count as this long in the bounded slowdown, so that trivial jobs do not rule the mean."""

@@ -43,7 +43,7 @@ class Paragraph:
     warning: bool = False
 
 
-Block = Drawing | Paragraph | sheet.Sheet
+type Block = Drawing | Paragraph | sheet.Sheet
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ from simulator.trace import summary
 
 WAITS = "Waits"
 
-Parted = tuple[sheet.Sheet, sheet.Sheet]
+type Parted = tuple[sheet.Sheet, sheet.Sheet]
 """Per other policy: the jobs that changed, and the first divergent decision."""
 
 

@@ -3,7 +3,7 @@
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
-Floats = NDArray[np.float64]
+type Floats = NDArray[np.float64]
 
 WITHDRAWN_S = 60.0
 """A job that was cancelled within this time may not have seen a scheduling cycle, so it shows no lack of GPUs."""

@@ -13,7 +13,7 @@ from scheduler.core.model import plugin_resources, requests
 
 SHARED = plugin_resources.NVIDIA_GPU + plugin_resources.SHARED
 
-Item = Mapping[str, Any]
+type Item = Mapping[str, Any]
 
 NOTES = {
     "share": "pods that asked for slices of a GPU count as their share of it",

@@ -20,9 +20,9 @@ from scheduler.core.model.machine_models import catalog, gpu_models
 from scheduler.core.model.requests import PodRequest
 from simulator.trace import backlogs, caveats
 
-Floats = NDArray[np.float64]
-Ints = NDArray[np.int32]
-Texts = NDArray[Any]
+type Floats = NDArray[np.float64]
+type Ints = NDArray[np.int32]
+type Texts = NDArray[Any]
 """Array of ``numpy.dtypes.StringDType``: short names are stored in place, 16 bytes each."""
 
 TEXT = np.dtypes.StringDType()

@@ -29,7 +29,7 @@ TOTALS = frozenset(
     {"total", "totals", "sum", "grand total", "summe", "gesamt", "gesamtsumme", "somme", "totale", "suma", "subtotal"}
 )
 
-Record = list[str]
+type Record = list[str]
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,5 @@
 """Reads a trace in any supported format. The format is detected from the content, and only then from the file name."""
 
-from __future__ import annotations
-
 import functools
 import json
 import re
@@ -66,7 +64,7 @@ class Options:
     refusals: observed.Refusals = observed.Refusals()
 
 
-Reader = Callable[[tables.Table, str, Options], jobs.Trace]
+type Reader = Callable[[tables.Table, str, Options], jobs.Trace]
 
 READERS: dict[tuple[str, ...], Reader] = {
     muster_columns.REQUIRED: lambda source, name, o: muster_columns.read(source, name, o.pod_size),

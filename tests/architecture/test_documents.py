@@ -1,7 +1,5 @@
 """The manual: links lead somewhere, paths and make targets exist, and code and figures on its pages are those of the program."""
 
-from __future__ import annotations
-
 import importlib
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Claims for the GPUs of a node, allocated as the schedulers write them on each version of Kubernetes."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Sequence
 from dataclasses import dataclass

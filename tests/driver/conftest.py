@@ -1,7 +1,5 @@
 """A node with the driver on it, and a kubelet that calls it."""
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 from collections.abc import AsyncIterator, Callable, Iterator

@@ -1,7 +1,5 @@
 """The manual agrees with the driver: device classes, examples, settings of sharing."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the manifests give the driver's pod."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import yaml

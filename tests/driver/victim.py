@@ -3,8 +3,6 @@
 It is the driver's command above the stand-in library; everything that it keeps is on disk.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import shutil

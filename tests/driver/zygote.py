@@ -4,8 +4,6 @@ The driver's command runs in each fork as it would by itself. Every fault point 
 test can ask how often each is reached.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import os

@@ -1,7 +1,5 @@
 """A certificate authority of its own and one certificate for both ends of a connection to 127.0.0.1."""
 
-from __future__ import annotations
-
 import datetime
 import ipaddress
 from dataclasses import dataclass

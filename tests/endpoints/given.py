@@ -1,7 +1,5 @@
 """A small fleet behind the extender, and a server that listens."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Connections that take too long or are too many end, and nobody else notices."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The server: connections stay, bad input is a 400 with a sentence, never a 500."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

@@ -3,8 +3,6 @@
 Model servers have an address of the loopback range each and one port, as pods of a pool have.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Mock model servers with OpenAI's API, which know how long they were busy and how many tokens they handled."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

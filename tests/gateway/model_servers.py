@@ -5,8 +5,6 @@
 All have one port and an address of the loopback range each, as pods of a pool have.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

@@ -1,7 +1,5 @@
 """The chain with a real API server and a real endpoint picker: `lwepp` of the Gateway API Inference Extension, unmodified."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterator

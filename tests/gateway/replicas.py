@@ -1,7 +1,5 @@
 """Replicas of `muster-gateway` with arguments, policy and rights of the chart's release, on this machine instead of in pods."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import json

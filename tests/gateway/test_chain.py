@@ -1,7 +1,5 @@
 """The chain with a real Envoy: what clients get, what servers see, and what is on record afterwards."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

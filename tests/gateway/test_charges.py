@@ -1,7 +1,5 @@
 """Behind a real Envoy, every request is charged exactly, or marked as an estimate, or reported as lost."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses
@@ -49,7 +47,7 @@ OVER_GRPC = pytest.mark.parametrize("chain", ["grpc"], indirect=True)
 IN_CI_OVER_GRPC = pytest.mark.parametrize(
     "chain", [pytest.param("grpc", marks=pytest.mark.regression), "http"], indirect=True
 )
-Charge = tuple[int, int, str]
+type Charge = tuple[int, int, str]
 
 
 @pytest.fixture(scope="module")

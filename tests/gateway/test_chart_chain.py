@@ -2,8 +2,6 @@
 configuration and one with Envoy Gateway's; the real endpoint picker; the official `openai` and `mcp` clients.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

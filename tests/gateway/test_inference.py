@@ -1,7 +1,5 @@
 """The printed configuration in a real Envoy suits inference, and counts the tokens of every kind of answer."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

@@ -1,7 +1,5 @@
 """Responses in the formats of vLLM's APIs. `content` goes wherever a client or a model chooses the JSON."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Approvals are listed and answered with the plugin, as a process of its own."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What kubectl offers for `kubectl muster` when the tab key is pressed."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

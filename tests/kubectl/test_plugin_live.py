@@ -1,7 +1,5 @@
 """``kubectl muster`` by kubectl itself, through the proxy of a real API server, with the rights that the manual names."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ipaddress

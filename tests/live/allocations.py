@@ -4,8 +4,6 @@ The API server keeps with each object who wrote which field last (``managedField
 whose decision it was.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Everything that Muster decided in a session of tests, decided again from its logs."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

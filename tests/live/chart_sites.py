@@ -1,7 +1,5 @@
 """A site that Helm installs from the chart. Only the scheduler's pod is replaced, by a process with its settings."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

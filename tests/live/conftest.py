@@ -4,8 +4,6 @@ All tests run on the newest version of Kubernetes; those marked `floor` also on 
 ``MUSTER_FLOOR=1`` (`make test-live`) all of them do. ``MUSTER_KUBERNETES=1.34`` runs all on that version alone.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Generator, Iterator
 from pathlib import Path
@@ -71,7 +69,7 @@ def set_up_cluster(kubernetes_version: str) -> Iterator[clusters.Cluster]:
     yield from fixtures.started(kubernetes_version)
 
 
-RealSite = tuple[sites.Site, dict[str, live.Driver]]
+type RealSite = tuple[sites.Site, dict[str, live.Driver]]
 """A site, and the driver of each of its real nodes."""
 
 
@@ -101,7 +99,7 @@ async def real_team(real_site: RealSite) -> AsyncIterator[teams.Team]:
         yield opened
 
 
-NvidiaSite = tuple[sites.Site, dict[str, nvidia_plugin.NvidiaPlugin]]
+type NvidiaSite = tuple[sites.Site, dict[str, nvidia_plugin.NvidiaPlugin]]
 
 
 @pytest.fixture(scope="session")

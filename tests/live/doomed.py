@@ -1,7 +1,5 @@
 """Muster as a program that dies on purpose, and what must hold when it is back."""
 
-from __future__ import annotations
-
 import asyncio
 import collections
 import contextlib

@@ -9,8 +9,6 @@ Pods that came while the webhook was down have no gate: each gets its node as so
 others follow. Tests wait for the whole gang then.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 

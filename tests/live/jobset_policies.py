@@ -1,7 +1,5 @@
 """What a JobSet does when one of its pods is lost."""
 
-from __future__ import annotations
-
 from tests.live import work
 
 WHOLE = {"machines": work.job_spec(8), "trays": work.job_spec(4, "four")}

@@ -1,7 +1,5 @@
 """Jobs for Kueue's queues on a device plugin, and what their pods and Workloads show."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonDict

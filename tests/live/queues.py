@@ -3,8 +3,6 @@
 Only Kueue's configuration depends on who serves the GPUs. Its queues and the workloads are the same everywhere.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

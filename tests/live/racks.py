@@ -1,7 +1,5 @@
 """Cordons and adds the machines of a rack."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 from collections.abc import AsyncIterator

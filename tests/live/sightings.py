@@ -1,7 +1,5 @@
 """The moments at which a watcher sees pods come, and placements and Events say something."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

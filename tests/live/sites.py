@@ -5,8 +5,6 @@ leader election, its webhook is registered by URL, kube-scheduler asks its exten
 of the driver where the version has such rules: all of it as deploy/scheduler has it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

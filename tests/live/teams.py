@@ -1,7 +1,5 @@
 """A managed namespace of one team: what its users apply, and what they and the API show of it afterwards."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

@@ -8,7 +8,7 @@ from scheduler.common.apiserver import client, watch
 from scheduler.common.apiserver.json_objects import JsonDict
 from tests.patience import patient
 
-Note = Callable[[JsonDict, bool], object]
+type Note = Callable[[JsonDict, bool], object]
 """Takes one version of an object, and whether the object still exists."""
 
 

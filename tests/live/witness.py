@@ -5,8 +5,6 @@ their own, but their resource versions are revisions of one store, so that the s
 every instant of it be judged.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """What users apply in the tests: workloads of several kinds whose pods ask for whole machines or some GPUs of them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonDict

@@ -4,8 +4,6 @@ It is also told when the timer rang by which a live scheduler serves its queue, 
 Nothing of what was decided goes in: where a gang went, in which order gangs started and why others waited comes out.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Iterator

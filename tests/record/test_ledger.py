@@ -15,7 +15,7 @@ from scheduler.record import journals, ledger, logs
 from tests.core.placement import fleets
 from tests.support.small_core import NAMES, compiled, core, elastic, gang
 
-Lines = list[dict[str, Any]]
+type Lines = list[dict[str, Any]]
 
 
 def write(folder: Path, machine: decision_machine.Machine, *told: events.Event) -> None:

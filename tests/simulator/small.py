@@ -83,7 +83,7 @@ def scored(
     )
 
 
-Sizes = Sequence[Sequence[int]]
+type Sizes = Sequence[Sequence[int]]
 
 
 def machines(sizes: Sizes, prefix: str = "", **fields: Any) -> dict[str, nodes.NodeTopology]:

@@ -1,7 +1,5 @@
 """Pods and owner objects as the controllers of JobSet, Job, LeaderWorkerSet and Kueue write them, for the tests of gangs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any

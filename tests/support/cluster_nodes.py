@@ -11,7 +11,7 @@ HOSTNAME = "kubernetes.io/hostname"
 SPECIAL = {"key": "example.com/special", "value": "true", "effect": "NoSchedule"}
 ZONE = "topology.kubernetes.io/zone"
 SLICES = paths.of(paths.RESOURCE, "resourceslices")
-Item = dict[str, Any]
+type Item = dict[str, Any]
 
 
 async def add_node(home: live.Cluster, kind: str) -> str:

@@ -1,7 +1,5 @@
 """Readings, claims and pods of one node, from which the driver makes its metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """A cluster with NVIDIA's device classes, and pods that were written without Muster in mind."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

@@ -18,7 +18,7 @@ LACKING = ("InsufficientGPUs", "GPUsTooScattered", "NodesClosed")
 COUNT = r" \(kubectl muster explain shows \d+ more causes?\)$"
 """The end of a message that has further causes."""
 
-Record = tuple[str, str, str]
+type Record = tuple[str, str, str]
 """Phase, reason and message."""
 
 

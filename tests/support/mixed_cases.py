@@ -12,7 +12,7 @@ from typing import Any
 
 from scheduler.core.model import names
 
-Item = dict[str, Any]
+type Item = dict[str, Any]
 
 GPU, POOL = "nvidia.com/gpu", "example.com/pool"
 HOST, ZONE, FEED = "kubernetes.io/hostname", "topology.kubernetes.io/zone", "example.com/feed"

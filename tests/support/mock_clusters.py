@@ -21,7 +21,7 @@ from tests.testbed import embedded
 from tests.testbed.embedded import failure, watches
 from tests.testbed.embedded.requests.paths import Target
 
-Item = dict[str, Any]
+type Item = dict[str, Any]
 MERGE = "application/merge-patch+json"
 CLAIMS = "resourceclaims.resource.k8s.io"
 TEMPLATES = "resourceclaimtemplates.resource.k8s.io"

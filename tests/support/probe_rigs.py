@@ -1,7 +1,5 @@
 """Probes of stand-in machines, for each branch of the GPU driver."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path

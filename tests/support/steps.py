@@ -8,7 +8,7 @@ from scheduler.core.model import names
 from tests.support import invariants, live, mock_clusters
 from tests.testbed.fleet import presets
 
-Step = tuple[Any, ...]
+type Step = tuple[Any, ...]
 BURST = 12
 
 WIDER = 1000

@@ -1,7 +1,5 @@
 """A stand-in for the API server's reviews of tokens and access."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import orjson

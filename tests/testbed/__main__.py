@@ -1,7 +1,5 @@
 """The testbed's command: ``python -m tests.testbed up | down | status | logs | env | doctor``."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

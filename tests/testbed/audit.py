@@ -1,7 +1,5 @@
 """What one user asked of the API server, and what it was allowed: the server's own audit log."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Kubernetes objects that many tests need, as plain dicts."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

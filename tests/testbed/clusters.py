@@ -1,7 +1,5 @@
 """A whole cluster in one folder: control plane, real nodes, simulated nodes, controllers."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -19,7 +17,7 @@ from tests.testbed import build, versions
 from tests.testbed.machine import networks, process, sweep
 from tests.testbed.parts import control, node, pki, sites
 
-Report = Callable[[str], None]
+type Report = Callable[[str], None]
 READY_S = patient(30)
 
 TRY_APPLY = (

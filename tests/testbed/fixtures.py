@@ -6,8 +6,6 @@ as long as the session. In a run with several workers all tests of a cluster are
 Every run of pytest loads this module, so each fixture imports what it needs.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import uuid

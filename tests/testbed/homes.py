@@ -1,7 +1,5 @@
 """Where a named cluster lives, and the file by which other commands find it."""
 
-from __future__ import annotations
-
 import json
 import os
 import tempfile

@@ -1,7 +1,5 @@
 """The process that holds a named cluster: starts everything, keeps the state file true, and ends it all at SIGTERM."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import os

@@ -1,7 +1,5 @@
 """The controllers of other projects do on a testbed cluster what Muster builds on: gates, claims, quota, checks, groups."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator

@@ -1,7 +1,5 @@
 """What the testbed is made of, read from ``versions.toml`` and the lock files beside the harness."""
 
-from __future__ import annotations
-
 import os
 import re
 import tomllib

@@ -4,8 +4,6 @@
 a JobSet that can never run.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

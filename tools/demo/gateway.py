@@ -4,8 +4,6 @@ Envoy, `muster-gateway`, the scheduler and the DRA driver are the real programs.
 server are mocks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import subprocess
@@ -56,7 +54,7 @@ spec:
 CALL = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": {"name": "start_servers", "arguments": {}}}
 CHAT, BODY = "/v1/chat/completions", {"model": "llama", "messages": [], "max_tokens": 12}
 
-Run = Callable[[Coroutine[Any, Any, Any]], Any]
+type Run = Callable[[Coroutine[Any, Any, Any]], Any]
 
 
 def main() -> int:

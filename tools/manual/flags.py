@@ -44,7 +44,7 @@ SHARED = 4
 
 HEAD = ("Option", "Default", "Description")
 
-Row = tuple[str, str, str]
+type Row = tuple[str, str, str]
 
 
 def commands(context: click.Context) -> Iterator[click.Context]:

@@ -34,7 +34,7 @@ FIRST = (
 )
 """Pages that come first in their section. The others follow by name, so a new page needs no entry."""
 
-Navigation = Sequence[str | dict[str, str] | dict[str, list[str]]]
+type Navigation = Sequence[str | dict[str, str] | dict[str, list[str]]]
 
 
 def navigation(names: Iterable[str]) -> Navigation:

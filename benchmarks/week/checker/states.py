@@ -11,7 +11,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NamedTuple
 
-Item = dict[str, Any]
+type Item = dict[str, Any]
 GPU, RACK, PREFIX = "nvidia.com/gpu", "nvidia.com/gpu.clique", "muster.dev/"
 UNREACHABLE = "node.kubernetes.io/unreachable"
 SUFFIXES = {"": 1, "m": 1e-3, "Ki": 2**10, "Mi": 2**20, "Gi": 2**30, "Ti": 2**40}

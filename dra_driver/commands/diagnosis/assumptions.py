@@ -1,7 +1,5 @@
 """Checks of what the driver assumes about real GPUs, and could test only against mocks. They change nothing."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import platform

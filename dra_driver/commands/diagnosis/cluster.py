@@ -1,7 +1,5 @@
 """Checks that need the API server: the connection, the Node, and who serves its devices."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Starts CUDA on each idle GPU, with the libraries that a claim's containers would get and under their names there."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Checks of the folders, sockets and state that the driver needs on the node."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checks of the node's devices: what discovery finds, what it leaves out, and whether claims could be prepared."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Collection, Iterator, Mapping, Sequence

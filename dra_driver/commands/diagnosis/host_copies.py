@@ -3,8 +3,6 @@
 Only listed files are copied. None has an address of the network, a serial number or a host name.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from dataclasses import dataclass, field

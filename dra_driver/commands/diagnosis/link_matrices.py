@@ -1,7 +1,5 @@
 """Compares the links that discovery finds with the matrix of ``nvidia-smi topo -m``."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import re
@@ -26,7 +24,7 @@ NOT_COMPARED = Finding(
     "install nvidia-smi, and turn MIG mode off",
 )
 
-Cells = dict[tuple[str, str], str]
+type Cells = dict[tuple[str, str], str]
 """The link between two devices: GPUs by their names in Muster, NICs by those of the kernel."""
 
 _CELL = re.compile(r"X|NV\d+|SYS|SOC|NODE|PHB|PXB|PIX")

@@ -1,7 +1,5 @@
 """Checks of what containers with GPUs need of NVIDIA's driver and container toolkit."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterator
 

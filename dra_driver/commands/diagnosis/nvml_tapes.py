@@ -4,8 +4,6 @@ A tape maps each call, by its function and a digest of its arguments, to the res
 identifies the hardware is replaced before the caller sees it, so neither the tape nor anything derived from it has it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import hashlib
@@ -15,9 +13,9 @@ from typing import Any
 
 import pynvml  # type: ignore[import-untyped]
 
-Tape = dict[str, list[Any]]
+type Tape = dict[str, list[Any]]
 """For each call its code, and for each buffer the runs of bytes that changed, in hexadecimal by their offset."""
-Function = Callable[..., Any]
+type Function = Callable[..., Any]
 
 ERROR_TEXT = "nvmlErrorString"
 """The only function that returns no result code."""

@@ -1,7 +1,5 @@
 """Reports whether the driver serves the node or stands by. Stand-by is normal in a migration, so it is no failure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from dra_driver import ownership

@@ -1,7 +1,5 @@
 """The checks that prove the driver on a machine's GPUs. They need no cluster, and change no setting."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 It has no serial numbers, UUIDs, network addresses or host names. The tests replay those in ``tests/driver/recordings``.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gzip
 import re

@@ -5,8 +5,6 @@ References
 containerd: ``LoadConfig`` and ``mergeConfig`` at v1.7.27 and v2.3.4. CRI-O: crio.conf(5) and crio.conf.d(5).
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 import tomllib
@@ -18,7 +16,7 @@ from typing import Any
 from dra_driver import driver_roots
 from scheduler.common import saved_files
 
-Table = Mapping[str, Any]
+type Table = Mapping[str, Any]
 
 CONTAINERD, CRI_O, DOCKER = "containerd", "cri-o", "docker"
 

@@ -1,7 +1,5 @@
 """Checks of the container runtime: it must inject the devices of claims (CDI), and give out no GPU without a claim."""
 
-from __future__ import annotations
-
 import contextlib
 import posixpath
 import re

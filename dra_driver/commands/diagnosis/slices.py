@@ -1,7 +1,5 @@
 """Checks of the ResourceSlices that `run` would publish; the API server validates them in a dry run."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from dra_driver import config

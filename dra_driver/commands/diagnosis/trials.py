@@ -4,8 +4,6 @@ The trials take the driver's locks and leave its records, so that a running driv
 sweep removes the partition, daemon or setting of a trial that was killed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

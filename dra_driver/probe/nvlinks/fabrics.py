@@ -4,8 +4,6 @@ nvml.h: the third version of the structure came with CUDA 13.0 (branch 580), the
 function without versions.
 """
 
-from __future__ import annotations
-
 import ctypes
 from dataclasses import dataclass
 from typing import Any

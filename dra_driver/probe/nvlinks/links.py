@@ -1,7 +1,5 @@
 """NVLinks between the GPUs of a node: counted one by one, direct, over a bridge, or through switches."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import combinations
@@ -79,7 +77,7 @@ class Ports:
         return frozenset(n for n in self.inactive if 2 * sum(n in peer.active for peer in alike) > len(alike))
 
 
-Reach = Mapping[tuple[int, int], bool]
+type Reach = Mapping[tuple[int, int], bool]
 
 
 def joined(ends: Mapping[int, Iterable[Link]], addresses: Mapping[str, int], reach: Reach) -> tuple[nodes.NvLink, ...]:

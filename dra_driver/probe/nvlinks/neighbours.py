@@ -1,7 +1,5 @@
 """Detects missing NVLinks and fabrics by comparing a GPU with the latest readings of the node's other GPUs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from dataclasses import replace
 

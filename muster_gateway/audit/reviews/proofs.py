@@ -1,7 +1,5 @@
 """Proofs that need few hashes: that a record is in a log, and that a log begins with an older state of itself."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 import functools

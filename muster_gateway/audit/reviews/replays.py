@@ -4,8 +4,6 @@ Approvals are checked against the answers in the log. The log has no credentials
 endpoints, so a refusal for one of those stands.
 """
 
-from __future__ import annotations
-
 import collections
 import functools
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -17,7 +15,7 @@ from muster_gateway.policies import compiled_policies
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Principal
 
-Replayer = Callable[[Mapping[str, Any], str], str | None]
+type Replayer = Callable[[Mapping[str, Any], str], str | None]
 """Gets a record and the text of its policy, and returns the outcome; None where the policy alone does not decide it."""
 
 

@@ -3,8 +3,6 @@
 It goes through ``kubectl exec``, so that the cluster's RBAC decides who may read a log, and no port has to offer it.
 """
 
-from __future__ import annotations
-
 import math
 import subprocess
 from collections.abc import Collection, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Finds records in audit logs: those of one request from the gateway to its GPUs, or those of a trace, a principal or a time."""
 
-from __future__ import annotations
-
 import bisect
 import itertools
 import math

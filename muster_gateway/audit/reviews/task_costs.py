@@ -4,8 +4,6 @@ A model server handles many requests at once. Each moment of its GPUs is divided
 so the costs of all tasks add up to the time for which the server was busy, as the tenants' bills do.
 """
 
-from __future__ import annotations
-
 import collections
 import dataclasses
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -15,7 +13,7 @@ from typing import Any
 from muster_gateway.audit.reviews import searches
 from muster_gateway.audit.reviews.searches import Match, Query
 
-Select = Callable[[Query], Iterable[Match]]
+type Select = Callable[[Query], Iterable[Match]]
 
 LONGEST_REQUEST_S = 3600.0
 """A request's last record is written when it ends. This is how long after a time range such records are looked for."""

@@ -3,8 +3,6 @@
 Where it doesn't come out, the stored hashes say which entry is wrong: those that lead to the signed root are right.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field

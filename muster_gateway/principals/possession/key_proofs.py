@@ -3,8 +3,6 @@
 The key is that of the client certificate (RFC 8705), or one by which the client signs a proof for each request (DPoP, RFC 9449).
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

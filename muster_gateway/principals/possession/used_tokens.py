@@ -4,8 +4,6 @@ An entry is free again when what it stands for has expired. None is given up bef
 time.
 """
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 

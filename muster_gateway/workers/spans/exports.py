@@ -1,7 +1,5 @@
 """Sends the spans of requests to a collector, from a thread of the keeper."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterable
 

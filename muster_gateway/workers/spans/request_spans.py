@@ -8,8 +8,6 @@ References
 W3C Trace Context, level 2.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterator, Mapping
@@ -25,7 +23,7 @@ DECIDED = ("authorisation", "evaluation")
 SERVED = "served"
 
 
-Attribute = str | int | tuple[str, ...]
+type Attribute = str | int | tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,5 @@
 """Starts exporting spans if a collector is configured. Without one, the OpenTelemetry packages are not needed."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 

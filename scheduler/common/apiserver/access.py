@@ -4,8 +4,6 @@ The official `kubernetes` package parses kubeconfigs. Importing it costs 0.2 s a
 This module handles the cases that the package gets wrong; see `tests/common/apiserver/test_library_faults.py`.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import contextlib
@@ -33,7 +31,7 @@ MAX_FILE = 4 * 1024 * 1024
 CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----")
 """Matches one certificate of a bundle. Comments between certificates may be non-ASCII, which OpenSSL rejects."""
 
-Entry = Mapping[str, Any]
+type Entry = Mapping[str, Any]
 
 EXEC = "client.authentication.k8s.io/exec"
 """The name of the kubeconfig cluster extension that is passed to the credential plugin."""

@@ -1,7 +1,5 @@
 """Exponential backoff between retries."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ The official client's typed calls decode whole objects, 1.7 s for 5,000 nodes; t
 need, from the bytes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import http.client
@@ -33,7 +31,7 @@ JSON_PATCH = "application/json-patch+json"
 STRATEGIC = "application/strategic-merge-patch+json"
 APPLY = "application/apply-patch+yaml"
 
-Observe = Callable[[str, str, int, float], None]
+type Observe = Callable[[str, str, int, float], None]
 """Called with each request when it has ended: method, path, HTTP status (0 where there was no answer), seconds."""
 
 

@@ -1,7 +1,5 @@
 """Client credentials: a static header, a rotating token file, or an exec credential plugin."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

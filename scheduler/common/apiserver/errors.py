@@ -1,7 +1,5 @@
 """Exceptions for the API server's error responses."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """URL paths of API collections and objects."""
 
-from __future__ import annotations
-
 RESOURCE = "resource.k8s.io/v1"
 ADMISSION = "admissionregistration.k8s.io/v1"
 

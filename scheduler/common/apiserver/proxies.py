@@ -3,8 +3,6 @@
 The official client's rules differ from kubectl's, and it is not imported when running in a cluster.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Mapping
 from urllib.parse import urlsplit

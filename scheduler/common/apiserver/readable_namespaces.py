@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 ANOTHER = "another tenant"
 """The placeholder for a gang in a namespace that the caller may not read."""
 
-Ask = Callable[[Iterable[str]], Awaitable[frozenset[str]]]
+type Ask = Callable[[Iterable[str]], Awaitable[frozenset[str]]]
 
 
 @dataclass(slots=True, eq=False)

@@ -9,7 +9,7 @@ from typing import Any
 
 from scheduler.common.apiserver import client
 
-Connect = Callable[[], Coroutine[Any, Any, client.Client]]
+type Connect = Callable[[], Coroutine[Any, Any, client.Client]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,5 @@
 """Times as the API server writes them: RFC 3339, UTC, in whole seconds (``Time``) or with microseconds (``MicroTime``)."""
 
-from __future__ import annotations
-
 import datetime
 import time
 

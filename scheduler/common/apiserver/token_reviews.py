@@ -28,7 +28,7 @@ LONGEST = 16 * 1024
 REVIEWS = paths.of("authentication.k8s.io/v1", "tokenreviews")
 ACCESS = paths.of("authorization.k8s.io/v1", "subjectaccessreviews")
 
-User = Mapping[str, Any]
+type User = Mapping[str, Any]
 """The fields `user`, `groups`, `uid` and `extra` of a SubjectAccessReview."""
 
 

@@ -4,8 +4,6 @@ Events arrive in the server's order. If the resource version has expired, a new 
 must replace its whole cache with it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools
@@ -100,9 +98,9 @@ class Bookmark:
     version: str
 
 
-Event = Listed | Changed | Deleted | Interrupted | Resumed | Bookmark
+type Event = Listed | Changed | Deleted | Interrupted | Resumed | Bookmark
 
-Reader = Callable[[bytes], tuple[str, Event | None]]
+type Reader = Callable[[bytes], tuple[str, Event | None]]
 """Decodes a line of a watch into the version that it has reached, and its event; a bookmark has none."""
 
 

@@ -7,8 +7,6 @@ A new CA is trusted for a day before it signs, so that every consumer has seen i
 expires, because control plane hosts may still have copies of the client certificate.
 """
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Sequence
 from dataclasses import dataclass

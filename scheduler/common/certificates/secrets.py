@@ -1,7 +1,5 @@
 """Store the certificates in a Secret, and distribute them to local files and webhook configurations."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

@@ -4,8 +4,6 @@ Anyone who can reach the port may connect. By default, uvicorn waits forever for
 finishes its headers, or never reads the response.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from typing import Any, cast

@@ -11,7 +11,7 @@ import msgspec
 MAX_BYTES = 16 * 1024 * 1024
 """Largest request body. A preemption request with 5,000 nodes and their whole victims stays below it."""
 
-NodeName = Annotated[str, msgspec.Meta(min_length=1, max_length=253)]
+type NodeName = Annotated[str, msgspec.Meta(min_length=1, max_length=253)]
 """A node name, validated during decoding against the maximum length of a DNS subdomain."""
 
 

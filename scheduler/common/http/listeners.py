@@ -1,7 +1,5 @@
 """Create uvicorn servers that share one asyncio loop, with TLS and connection limits."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Iterator

@@ -9,7 +9,7 @@ import structlog
 
 from scheduler.common import bad_input
 
-Stamp = tuple[tuple[int, int, int], ...]
+type Stamp = tuple[tuple[int, int, int], ...]
 
 log = structlog.get_logger()
 

@@ -8,7 +8,7 @@ from typing import Any
 from scheduler.controller.documents import files, interfaces, objects, registry
 from scheduler.inputs.cluster import caches, informer_store
 
-AnyKind = interfaces.Kind[Any]
+type AnyKind = interfaces.Kind[Any]
 
 _BY_STORE = {resource.name: kind for kind, resource in registry.RESOURCES.items()}
 

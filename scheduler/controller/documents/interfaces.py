@@ -1,7 +1,5 @@
 """The interfaces between the kinds of configuration document and the scheduler."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol

@@ -131,8 +131,8 @@ class Activate:
     message: str
 
 
-Write = Report | Reset | FreeQuota | Requeue | Activate
-Effect = Reserve | Cancel | Write
+type Write = Report | Reset | FreeQuota | Requeue | Activate
+type Effect = Reserve | Cancel | Write
 
 
 @dataclass(slots=True)

@@ -18,7 +18,7 @@ _EXCLUDING = re.compile(r'resource "([^"]+)": \d+')
 _UNMAPPED = re.compile(r"DeviceClass (\S+) is not mapped")
 _UNCOVERED = re.compile(r"resource (\S+/\S+) unavailable in ClusterQueue")
 
-Record = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
+type Record = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
 
 
 def obstacle(workload: kueue.Workload, cache: caches.ClusterCache) -> str:

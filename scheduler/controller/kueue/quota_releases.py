@@ -34,7 +34,7 @@ BY_CHECK = "AdmissionCheck"
 USUAL_S = reservation_answer.Wait("").delay_s
 """The assumed delay of a Retry that a previous leader started."""
 
-Items = tuple[Mapping[str, Any], ...]
+type Items = tuple[Mapping[str, Any], ...]
 
 
 @dataclass(slots=True)

@@ -257,7 +257,7 @@ class SetCondition:
     hints: Mapping[str, Terms] = field(default_factory=dict)
 
 
-Action = (
+type Action = (
     Decide
     | WakeAt
     | Postpone

@@ -10,9 +10,9 @@ from dataclasses import KW_ONLY, dataclass, field
 from scheduler.controller.lifecycle import tracked_gangs
 from scheduler.inputs.workloads import identities, observed_gangs, plans
 
-Mark = Callable[[observed_gangs.Identity], None]
+type Mark = Callable[[observed_gangs.Identity], None]
 
-GroupOrder = tuple[int, str, str]
+type GroupOrder = tuple[int, str, str]
 """The sort key of a PodGroup: higher priority first, then older first."""
 
 

@@ -37,7 +37,7 @@ EXCLUDE_DISRUPTION_LABEL = "node.kubernetes.io/exclude-disruption"
 RECENT_RETURN_S = 60.0
 """How long a node that has returned still counts towards an outage. The others need a moment to reconnect too."""
 
-HasPlace = Callable[[str, float, bool], bool]
+type HasPlace = Callable[[str, float, bool], bool]
 """See `spare_capacity.SpareCapacity`."""
 
 

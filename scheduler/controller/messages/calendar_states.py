@@ -10,7 +10,7 @@ from scheduler.core.gang.parts import reserved_capacity
 from scheduler.core.gang.reservations import booked_quotas, calendars
 from scheduler.core.model import reasons
 
-Phase = Literal["Refused", "Scheduled", "Blocked", "Active", "Ended"]
+type Phase = Literal["Refused", "Scheduled", "Blocked", "Active", "Ended"]
 
 
 @dataclass(frozen=True, slots=True)

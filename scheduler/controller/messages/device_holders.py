@@ -19,7 +19,7 @@ from scheduler.core.snapshot import node_masks, snapshots
 from scheduler.inputs.cluster import caches, foreign_devices
 from scheduler.inputs.objects import claims
 
-Grants = Sequence[snapshots.Grant]
+type Grants = Sequence[snapshots.Grant]
 
 FEW = 4
 """The maximum number of holders listed, and the most matching GPUs that still count as few."""

@@ -5,7 +5,7 @@ from typing import Literal, NamedTuple
 from scheduler.controller.messages import refusal_messages
 from scheduler.core.model import gangs, names, reasons
 
-Code = Literal["NeverStarts", "Invalid", "StaysPartlyStarted", "WaitsForAllPods", "DoesNotPreempt"]
+type Code = Literal["NeverStarts", "Invalid", "StaysPartlyStarted", "WaitsForAllPods", "DoesNotPreempt"]
 
 INDEPENDENT = f'if its pods are independent, annotate it with {names.MIN_MEMBER}: "1"'
 

@@ -122,7 +122,7 @@ class Reject:
     message: str
 
 
-Answer = Start | Queued | Wait | Reject
+type Answer = Start | Queued | Wait | Reject
 
 
 STATES = {Start: "Ready", Queued: "Pending", Wait: "Retry", Reject: "Rejected"}

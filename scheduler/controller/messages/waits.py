@@ -89,8 +89,8 @@ class Wait:
         return entry not in itertools.islice(queue.entries_with_same_tenant_and_priority(entry.gang), FIRST)
 
 
-Finder = Callable[[Wait], Iterable[Cause]]
-GangFinder = Callable[[Wait, gangs.Gang], Iterable[Cause]]
+type Finder = Callable[[Wait], Iterable[Cause]]
+type GangFinder = Callable[[Wait, gangs.Gang], Iterable[Cause]]
 
 
 def when(among: Collection[reasons.Reason] = frozenset(reasons.Reason)) -> Callable[[GangFinder], Finder]:

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Sequence
 from scheduler.core.model import reasons
 from scheduler.core.model.causes import Cause
 
-Template = str | Callable[..., str]
+type Template = str | Callable[..., str]
 """A format string or a function; either gets the facts of a cause by name."""
 
 TEMPLATES: dict[str, tuple[str, Template]] = {"Note": ("", "{text}"), "Advice": ("; ", "{text}")}

@@ -7,7 +7,7 @@ from scheduler.controller.messages.wording import Named
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import identities, observed_gangs, services
 
-Lookup = Callable[[str], observed_gangs.ObservedGang | None]
+type Lookup = Callable[[str], observed_gangs.ObservedGang | None]
 """Returns the gang that has a key, if there is one."""
 
 

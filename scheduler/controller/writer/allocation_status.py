@@ -9,10 +9,10 @@ from scheduler.core.model.claims import Allocation
 from scheduler.inputs.objects import claims
 from scheduler.inputs.workloads import plans
 
-DeviceClass = Callable[[str], Mapping[str, Any] | None]
+type DeviceClass = Callable[[str], Mapping[str, Any] | None]
 """Finds a DeviceClass object by name."""
 
-Conditions = Callable[[Allocation], Mapping[str, Any]]
+type Conditions = Callable[[Allocation], Mapping[str, Any]]
 """Finds the binding conditions that a device was published with, as fields of its result."""
 
 

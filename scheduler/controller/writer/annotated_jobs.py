@@ -15,7 +15,7 @@ class Job(NamedTuple):
     uid: str
 
 
-ReadCachedJob = Callable[[], JsonDict | None]
+type ReadCachedJob = Callable[[], JsonDict | None]
 """Returns the latest version of a job, or None once it is gone or has lost its annotation."""
 
 

@@ -17,7 +17,7 @@ from scheduler.controller.writer import (
 AGAIN_S = 5.0
 """The delay before a write is retried after a transient error."""
 
-Job = Callable[[], Coroutine[Any, Any, None]]
+type Job = Callable[[], Coroutine[Any, Any, None]]
 
 log = structlog.get_logger()
 

@@ -18,7 +18,7 @@ from scheduler.core.model import names
 from scheduler.inputs.objects import claims
 from scheduler.inputs.workloads import plans
 
-Uuids = Callable[[plans.PlannedClaim], str]
+type Uuids = Callable[[plans.PlannedClaim], str]
 """Returns the value of `names.PLANNED_GPUS` for a claim, "" for none."""
 
 

@@ -48,11 +48,11 @@ UNDELAYED_REASONS = (effects.Eviction.TIME_LIMIT.value, effects.Eviction.RESERVE
 
 NON_REQUEUING_REASONS = frozenset(reason.value for reason in effects.Eviction if not reason.rule.requeues)
 
-Condition = dict[str, str]
-Suspend = Callable[[list[pods.Pod]], Awaitable[list[pods.Pod]]]
+type Condition = dict[str, str]
+type Suspend = Callable[[list[pods.Pod]], Awaitable[list[pods.Pod]]]
 """Suspends the job of some pods, and returns those that its controller has not deleted."""
 
-RecordEvent = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
+type RecordEvent = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
 
 
 log = structlog.get_logger()

@@ -94,7 +94,7 @@ def always_leader() -> bool:
     return True
 
 
-IsLatestTerm = Callable[[int], Awaitable[bool]]
+type IsLatestTerm = Callable[[int], Awaitable[bool]]
 """A callback that returns whether the given term is still the latest, so that no later leader exists."""
 
 

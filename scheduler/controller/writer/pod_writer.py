@@ -16,7 +16,7 @@ from scheduler.inputs.workloads import plans
 WAITING = "WaitingForMuster"
 """The PodScheduled reason that replaces SchedulingGated on a pod that Muster binds, which has no gate."""
 
-Seen = Callable[[informer_store.Key], pods.Pod | None]
+type Seen = Callable[[informer_store.Key], pods.Pod | None]
 """Finds a pod in the informer store, by namespace and name."""
 
 

@@ -33,7 +33,7 @@ CLAIMS_PATH = paths.of(paths.RESOURCE, "resourceclaims")
 DEVICE_CLASSES_PATH = paths.of(paths.RESOURCE, "deviceclasses")
 
 
-PublishedDevices = Mapping[tuple[str, str, str], JsonObject]
+type PublishedDevices = Mapping[tuple[str, str, str], JsonObject]
 """The binding conditions of devices by driver, pool and name."""
 
 log = structlog.get_logger()
@@ -128,8 +128,8 @@ class RecordedPlan:
         return [claim for claim in claimed if claim.uid not in self.claims or self.claims[claim.uid].rows != claim.rows]
 
 
-Pods = dict[str, pods.Pod]
-Claims = dict[str, claims.Claim]
+type Pods = dict[str, pods.Pod]
+type Claims = dict[str, claims.Claim]
 """Claims by UID. `Pods` is keyed by UID too."""
 
 

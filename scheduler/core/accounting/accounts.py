@@ -53,7 +53,7 @@ class Key(NamedTuple):
         return Key(self.tenant, self.workload and namespace + slash + OTHER, self.model, self.state)
 
 
-Rates = Mapping[Key, int]
+type Rates = Mapping[Key, int]
 """The milli-GPUs that each key currently has."""
 
 

@@ -10,7 +10,7 @@ from scheduler.core.accounting.accounts import State
 
 DIMENSIONS = "tenant", "workload", "model"
 
-Hours = dict[str, float | None]
+type Hours = dict[str, float | None]
 """GPU-hours by state, and their `total`. `idle` is None if it was not measured, and is then part of `used`."""
 
 

@@ -32,7 +32,7 @@ COMPARED_BATCH_DISTANCE = 20
 MIN_SAMPLE_WEIGHT = 0.05
 """The minimum weight of the newest sample in a moving average."""
 
-RequestKey = tuple[str, str, tuple[gangs.Role, ...]]
+type RequestKey = tuple[str, str, tuple[gangs.Role, ...]]
 """Tenant, template and roles of a gang."""
 
 

@@ -26,7 +26,7 @@ COPY_SEPARATOR = "/copy-"
 MAX_SIMULATED_STARTS = 2000
 """The maximum number of gang starts that are simulated before a start time is reported as unknown."""
 
-Start = tuple[float, Sequence[int]]
+type Start = tuple[float, Sequence[int]]
 """When a gang starts, and on which nodes."""
 
 

@@ -11,7 +11,7 @@ from scheduler.core.gang import state_views
 from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.gang.queries import gang_times
 
-Floats = NDArray[np.float64]
+type Floats = NDArray[np.float64]
 
 
 def estimate_end_times(state: state_views.StateView, placed_gangs: Sequence[gang_allocations.PlacedGang]) -> Floats:

@@ -22,7 +22,7 @@ from scheduler.core.placement.pricing import targets
 from scheduler.core.placement.score import fragmentation
 from scheduler.core.snapshot import snapshots, topologies
 
-PolicyChange = Callable[[scoring_policies.Assignment], scoring_policies.Assignment]
+type PolicyChange = Callable[[scoring_policies.Assignment], scoring_policies.Assignment]
 """Returns the policies to try, given those in force."""
 
 MAX_REPLAYED_GANGS = 500

@@ -14,10 +14,10 @@ from scheduler.core.gang.parts import deadlines
 from scheduler.core.gang.queries import node_pools
 from scheduler.core.model import gangs
 
-RunTimeEstimator = Callable[[gangs.Gang, float], float | None]
+type RunTimeEstimator = Callable[[gangs.Gang, float], float | None]
 """Estimates a gang's total run time from the time it has already run. None means unknown, and infinity never ending."""
 
-Arrival = tuple[float, gangs.Gang]
+type Arrival = tuple[float, gangs.Gang]
 """A submission time and the gang."""
 
 

@@ -3,7 +3,7 @@
 from dataclasses import KW_ONLY, dataclass
 from typing import Literal
 
-EventReason = Literal["GangEvicted", "GangNotBound", "GangShrunk", "PodsReplaced"]
+type EventReason = Literal["GangEvicted", "GangNotBound", "GangShrunk", "PodsReplaced"]
 
 
 @dataclass(frozen=True, slots=True)

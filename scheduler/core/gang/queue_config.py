@@ -8,7 +8,7 @@ from typing import Literal, NamedTuple
 from scheduler.core.gang import tenant_specs
 from scheduler.core.model import time_limits
 
-Mode = Literal["fifo", "skip", "easy", "quick", "backfill"]
+type Mode = Literal["fifo", "skip", "easy", "quick", "backfill"]
 """The queue policy, which determines the gangs that may overtake the head of the queue.
 
 - `fifo`: none.
@@ -57,10 +57,10 @@ MODES: dict[Mode, QueueModeRules] = {
     "backfill": QueueModeRules(Overtaking.UNLESS_ANY_DELAYED),
 }
 
-EarlierCharge = Literal["requested", "most-generous"]
+type EarlierCharge = Literal["requested", "most-generous"]
 """A former rule for what a pod costs: its GPUs, or what it would block on the most generous node, as in release 0.7.0."""
 
-OfferKind = Literal["preempt", "defragment"]
+type OfferKind = Literal["preempt", "defragment"]
 """How capacity is freed for a gang: by evicting other gangs, or by moving them."""
 
 

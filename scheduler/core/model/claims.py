@@ -89,7 +89,7 @@ class Partition:
         return self.gpu.model.partition_slice_mask(self.profile, self.start)
 
 
-Device = Gpu | Partition | Nic | Accelerator
+type Device = Gpu | Partition | Nic | Accelerator
 
 
 class PodDevices(Protocol):

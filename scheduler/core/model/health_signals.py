@@ -12,7 +12,7 @@ A `notice` of planned work is a hint, but no failure. `maintenance` also reserve
 
 PLANNED_WORK_ACTIONS = ("notice", "maintenance")
 
-SignalActions = Mapping[str, Action]
+type SignalActions = Mapping[str, Action]
 """By signal: `condition:TYPE=STATUS[/REASON]`, `label:KEY[=VALUE]`, or one of Muster's own."""
 
 NOT_READY = "NotReady"

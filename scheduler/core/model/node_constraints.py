@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from scheduler.core.model import causes
 
-Taint = tuple[str, str, str]
+type Taint = tuple[str, str, str]
 """Key, value and effect of a taint that keeps pods off."""
 
 

@@ -69,7 +69,7 @@ INSTANCE_TYPES = (
 UNKNOWN = "unknown"
 """The product of a node whose labels name none."""
 
-Labels = Mapping[str, str]
+type Labels = Mapping[str, str]
 Amounts = tuple[tuple[str, int], ...]
 
 

@@ -13,7 +13,7 @@ from scheduler.core.placement import localities, scoring_policies
 from scheduler.core.placement.feasibility import device_capacity, matchings, partitions
 from scheduler.core.snapshot import demands, distance_losses, shapes, snapshots, subsets
 
-GpusByPod = tuple[tuple[int, tuple[int, ...]], ...]
+type GpusByPod = tuple[tuple[int, tuple[int, ...]], ...]
 """For every pod in rank order its GPU mask and its ring order; () stands for ascending order."""
 
 

@@ -9,9 +9,9 @@ from scheduler.core.model import devices
 from scheduler.core.model.machine_models import gpu_products
 from scheduler.core.snapshot import fleet_caches, topologies
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
-ConfiguredSpeeds = tuple[tuple[str, float], ...]
+type ConfiguredSpeeds = tuple[tuple[str, float], ...]
 """Names of GPU models, each with a positive speed in any one unit."""
 
 DATA_SHEETS = {

@@ -60,7 +60,7 @@ class Kind(NamedTuple):
         return requests.PodRequest(self.cpu_milli, 0, self.gpus, self.gpu_milli, self.mig, gpu_models=self.gpu_models)
 
 
-Weights = tuple[tuple[Kind, int], ...]
+type Weights = tuple[tuple[Kind, int], ...]
 
 
 @dataclass(frozen=True, slots=True)

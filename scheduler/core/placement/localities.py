@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 from scheduler.core.model import requests
 from scheduler.core.snapshot import demands, distance_losses, snapshots, subsets, topologies
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 RAIL_TRIES = 4
 """How many of the nodes' own choices of NICs are tried as the rails of a whole role."""

@@ -16,7 +16,7 @@ from scheduler.core.snapshot import snapshots, topologies
 MAX_COMBINATIONS = 64
 """The maximum number of combinations of attribute values to try."""
 
-Device = devices.Gpu | devices.Nic
+type Device = devices.Gpu | devices.Nic
 
 
 def device_attribute_value(node: nodes.NodeTopology, device: Device, attribute: str) -> str:

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from scheduler.core.model import gangs
 from scheduler.core.snapshot import snapshots
 
-Terms = tuple[tuple[str, int], ...]
+type Terms = tuple[tuple[str, int], ...]
 """Score terms by name, in the order in which they count; integers, lower is better."""
 
 

@@ -8,7 +8,7 @@ from numpy.typing import NDArray
 
 from scheduler.core.snapshot import snapshots
 
-Spread = Literal["none", "redundant", "even"]
+type Spread = Literal["none", "redundant", "even"]
 """What a scale-down preserves: nothing, replicas in two domains of each level, or equal numbers in all domains."""
 
 

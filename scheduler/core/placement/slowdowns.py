@@ -13,7 +13,7 @@ from scheduler.core.model import gangs, levels
 from scheduler.core.placement import bandwidths, scorings
 from scheduler.core.snapshot import fleet_caches, snapshots, topologies, trees
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 ConfiguredCrossings = tuple[tuple[str, int], ...]
 """Levels, by name or by node label, with the cost of crossing each."""

@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 
 from scheduler.core.snapshot import snapshots, topologies
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 MIN_GRANTS_TO_VECTORIZE = 16
 """With fewer grants than this, a loop is as fast as the vectorised code."""

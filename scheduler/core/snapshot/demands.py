@@ -21,7 +21,7 @@ class MigLayout(NamedTuple):
     slice_masks: tuple[int, ...]
 
 
-Layouts = tuple[MigLayout, ...]
+type Layouts = tuple[MigLayout, ...]
 """A node can have several MIG layouts, because its GPUs may have different static partitions."""
 
 

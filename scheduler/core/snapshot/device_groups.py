@@ -10,7 +10,7 @@ from scheduler.core.model import devices, nodes, requests
 from scheduler.core.model.resource_slices import device_attributes
 from scheduler.core.snapshot import fleet_caches, topologies
 
-Masks = NDArray[np.uint32]
+type Masks = NDArray[np.uint32]
 
 
 @dataclass(frozen=True, slots=True, eq=False)

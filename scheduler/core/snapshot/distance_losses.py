@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from scheduler.core.model.distances import Distance
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 GPUS_ACROSS_SOCKETS = 100
 """The loss of a pod that would fit on one socket, but has GPUs on several. Some of them are far from its memory."""

@@ -14,7 +14,7 @@ from scheduler.core.model import gangs, levels, node_constraints
 from scheduler.core.model.nodes import IMEX
 from scheduler.core.snapshot import fleet_caches, topologies, trees
 
-Mask = NDArray[np.bool_]
+type Mask = NDArray[np.bool_]
 
 
 @dataclass(frozen=True, slots=True, eq=False)

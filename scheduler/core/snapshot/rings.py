@@ -12,7 +12,7 @@ subset predicts badly, one slow hop drags the ring).
 import numpy as np
 from numpy.typing import NDArray
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 IMPOSSIBLE = -1
 """The value for a path that does not exist. It is lower than any bandwidth."""

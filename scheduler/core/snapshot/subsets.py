@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 
 from scheduler.core.snapshot import distance_losses, rings, wiring
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 DENSE_GPUS = 8
 """The largest GPU count for which all best subsets are precomputed (3**8 pairs). Larger nodes search per query."""

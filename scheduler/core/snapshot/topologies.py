@@ -13,7 +13,7 @@ from scheduler.core.model import fabrics, requests
 from scheduler.core.model.nodes import NodeTopology
 from scheduler.core.snapshot import shapes, trees
 
-Columns = dict[str, NDArray[np.int64]]
+type Columns = dict[str, NDArray[np.int64]]
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -10,7 +10,7 @@ from numpy.typing import NDArray
 
 from scheduler.core.model import fabrics
 
-Ints = NDArray[np.int32]
+type Ints = NDArray[np.int32]
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -96,7 +96,7 @@ def vertex_index_by_name(tree: CompiledTree) -> dict[str, int]:
     return dict(zip(tree.names, itertools.count()))
 
 
-FlatSubtree = tuple[list[str], NDArray[np.int64]]
+type FlatSubtree = tuple[list[str], NDArray[np.int64]]
 """The vertices below a domain in preorder, each with a row: level, rows back to its parent, crossing, oversubscription."""
 
 

@@ -28,7 +28,7 @@ SAME_SOCKET = 4
 
 FULL_CLOSENESS = CLOSENESS[distances.Distance.PIX]
 
-Matrix = tuple[tuple[int, ...], ...]
+type Matrix = tuple[tuple[int, ...], ...]
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,7 @@ HELD_BY_PLUGIN, HELD_BY_DRIVER, TERMINATING = -4, -5, -6
 REST_S, REST_STANDBY_S = 0.5, 10.0
 """Minimum intervals between rebuilds of the map. A standby waits longer, because it must derive every gang."""
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 
 class Origin(NamedTuple):

@@ -170,7 +170,7 @@ class KeptNode(Value, frozen=True):
     used_by: list[str]
 
 
-RunTimeSource = Literal["Declared", "History", "TimeLimit", "Guess", "NoEnd"]
+type RunTimeSource = Literal["Declared", "History", "TimeLimit", "Guess", "NoEnd"]
 
 
 class RunTime(Value, frozen=True):
@@ -586,7 +586,7 @@ class PolicyTrial(Value, frozen=True):
     differences: list[TrialDifference]
 
 
-Starts = Literal["now", "later", "never"]
+type Starts = Literal["now", "later", "never"]
 
 
 class GangCapacity(Value, frozen=True):

@@ -30,8 +30,8 @@ LARGEST = 3
 
 WHOLE = devices.WHOLE_GPU_MILLI
 
-Ints = NDArray[np.int64]
-Masks = NDArray[np.uint32]
+type Ints = NDArray[np.int64]
+type Masks = NDArray[np.uint32]
 
 
 @dataclass(frozen=True, slots=True, eq=False)

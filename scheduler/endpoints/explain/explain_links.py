@@ -22,7 +22,7 @@ from scheduler.inputs.objects import claims, node_devices, pods
 GANG_TREES = 2
 """The maximum number of nodes that are drawn for a gang."""
 
-DeviceHolders = Iterator[tuple[str, node_trees.DeviceHolder]]
+type DeviceHolders = Iterator[tuple[str, node_trees.DeviceHolder]]
 """The names of GPUs and NICs, each with one of its holders."""
 
 

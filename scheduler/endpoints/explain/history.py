@@ -26,7 +26,7 @@ GANGS = 2000
 EACH = 16
 """The maximum number of entries per gang."""
 
-_Roles = tuple[gangs.Role, ...]
+type _Roles = tuple[gangs.Role, ...]
 
 
 @dataclass(frozen=True, slots=True)

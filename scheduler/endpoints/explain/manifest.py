@@ -162,7 +162,7 @@ def gangs(
     return asked
 
 
-Job = Callable[[], Sequence[observed_gangs.ObservedGang]]
+type Job = Callable[[], Sequence[observed_gangs.ObservedGang]]
 
 
 @dataclass(slots=True, eq=False)

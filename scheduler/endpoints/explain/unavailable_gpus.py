@@ -12,7 +12,7 @@ from scheduler.inputs.cluster import fleet, foreign_usage
 from scheduler.inputs.cluster.machines import own_taints
 from scheduler.inputs.objects import resource_slices
 
-Masks = NDArray[np.uint32]
+type Masks = NDArray[np.uint32]
 
 FOREIGN_MIG = resource_slices.DeviceTaint("muster.dev/foreign-mig-instance", "", "NoSchedule")
 """Muster's driver puts it on a GPU with MIG instances that it did not create."""

@@ -20,7 +20,7 @@ from scheduler.core.placement.score import cost_rows, feasible
 from scheduler.core.snapshot import demands, node_masks, snapshots
 from scheduler.endpoints.extender import extenders, first_fit, node_names
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 MAX_CACHED_RANKINGS = 256
 """The number of requests whose node costs are cached, evicted oldest first. Each takes 200 kB at 5,000 nodes."""

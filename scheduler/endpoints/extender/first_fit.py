@@ -15,7 +15,7 @@ from scheduler.core.model.resource_slices import device_order
 from scheduler.core.placement.score import cost_rows, feasible, published, rings, tables
 from scheduler.core.snapshot import demands, snapshots, topologies
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 NIC_ORDER = tuple(range(nodes.MAX_NICS))
 

@@ -12,8 +12,8 @@ from numpy.typing import NDArray
 
 from scheduler.common.http import extender_messages
 
-Ints = NDArray[np.int64]
-Objects = NDArray[np.object_]
+type Ints = NDArray[np.int64]
+type Objects = NDArray[np.object_]
 
 UNKNOWN = -1
 """The row of a node that is not in the topology."""

@@ -41,12 +41,12 @@ TEMPLATE = "ResourceClaimTemplate"
 GROUPING_KEYS = operators.registry().grouping_keys
 """Label and annotation keys that group pods. For speed, a pod without claims is checked for a gang only if it has one."""
 
-PatchOperation = dict[str, Any]
+type PatchOperation = dict[str, Any]
 
-Trace = Callable[[str, str], str]
+type Trace = Callable[[str, str], str]
 """Maps (decision id, existing traceparent) to the pod's traceparent, or to "" to leave it unchanged."""
 
-Warn = Callable[[JsonObject], Iterable[str]]
+type Warn = Callable[[JsonObject], Iterable[str]]
 """Maps a pod spec to the warnings about its `schedulerName`."""
 
 type ClaimReferences = Sequence[tuple[str, str]]

@@ -5,7 +5,7 @@ from scheduler.common.http import admission_review, extender_messages
 from scheduler.controller.documents import interfaces, objects, registry
 from scheduler.core.model import names
 
-Present = tuple[interfaces.Loop, interfaces.InForce]
+type Present = tuple[interfaces.Loop, interfaces.InForce]
 """The control loop of this replica, and its documents."""
 
 

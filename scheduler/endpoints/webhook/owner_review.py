@@ -21,7 +21,7 @@ from scheduler.endpoints.webhook.pod_rules import ineffective_annotations
 from scheduler.inputs.workloads import interfaces, operators
 from scheduler.inputs.workloads.groups import unread_keys
 
-Notes = dict[str, str]
+type Notes = dict[str, str]
 
 ANNOTATIONS, LABELS = "annotations", "labels"
 

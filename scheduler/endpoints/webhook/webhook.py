@@ -22,10 +22,10 @@ BYPASSES_PATH = "/review-bypasses"
 
 OUTCOMES = ("gated", "left", "denied")
 
-Decide = Callable[[bytes | bytearray], tuple[bytes, admission.AdmissionVerdict | None]]
+type Decide = Callable[[bytes | bytearray], tuple[bytes, admission.AdmissionVerdict | None]]
 """Maps a review's body to the encoded response, and a verdict if the review counts in the metric of outcomes."""
 
-Admitted = Callable[[str, str, float, Mapping[str, str]], None]
+type Admitted = Callable[[str, str, float, Mapping[str, str]], None]
 """Called for each gated pod: decision id, traceparent, when the review came (monotonic clock), attributes."""
 
 

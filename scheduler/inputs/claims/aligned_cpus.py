@@ -14,7 +14,7 @@ from scheduler.core.model.resource_slices.muster_reader import STANDARD_NUMA
 from scheduler.inputs.claims import claim_drivers, constraints, device_catalog, needs, request_policies
 from scheduler.inputs.objects.claims import Request, Spec
 
-Rows = dict[str, tuple[claims.Allocation, ...]]
+type Rows = dict[str, tuple[claims.Allocation, ...]]
 
 REMEDY = (
     f"request one device of {vendors.CPUS} for each equal group of the pod's GPUs, and tie it to them with one "

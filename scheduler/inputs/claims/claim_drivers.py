@@ -20,8 +20,8 @@ from scheduler.inputs.claims.other_drivers import device_shares
 from scheduler.inputs.claims.selectors import budgets, cel_device
 from scheduler.inputs.objects import claims, device_classes, node_selection
 
-Specs = Mapping[str, claims.Spec]
-Classes = Mapping[str, device_classes.DeviceClass]
+type Specs = Mapping[str, claims.Spec]
+type Classes = Mapping[str, device_classes.DeviceClass]
 
 TOO_FEW = "nodes that publish too few devices of class "
 """The prefix of the message that explains why such nodes are excluded for a pod."""

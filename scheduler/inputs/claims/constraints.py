@@ -33,7 +33,7 @@ PLANNED = {
 A name without a domain means the same for all drivers.
 """
 
-Devices = tuple[str, bool, int, int]
+type Devices = tuple[str, bool, int, int]
 """A constraint's attribute, whether it is a distinct constraint, and the numbers of GPUs and NICs that it covers."""
 
 

@@ -16,9 +16,9 @@ from scheduler.inputs.claims.other_drivers import shared_counters
 from scheduler.inputs.claims.selectors import budgets, cel, cel_device
 from scheduler.inputs.objects import node_devices, node_selection, resource_slices
 
-Key = tuple[object, ...]
+type Key = tuple[object, ...]
 
-Taints = tuple[tuple[str, resource_slices.DeviceTaint], ...]
+type Taints = tuple[tuple[str, resource_slices.DeviceTaint], ...]
 
 
 class SelectorError(ValueError):

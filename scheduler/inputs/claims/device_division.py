@@ -13,7 +13,7 @@ from scheduler.inputs.claims import device_catalog, gpu_layouts, needs
 Owners = dict[str, tuple[str, ...]]
 """For each device that is set aside, its claim, followed by its request if that is decided too."""
 
-Size = tuple[int, int]
+type Size = tuple[int, int]
 """A number of GPUs and a number of NICs."""
 
 

@@ -24,13 +24,13 @@ MAX_VARIANTS = 32
 MAX_TRIED = 1024
 """The maximum number of group assignments examined per layout."""
 
-Groups = dict[str, tuple[frozenset[str], ...]]
+type Groups = dict[str, tuple[frozenset[str], ...]]
 """Each node's GPU names, grouped by their value of an attribute."""
 
-GroupAssignment = tuple[tuple[int, str, range], ...]
+type GroupAssignment = tuple[tuple[int, str, range], ...]
 """A group assignment. Each entry has a load's index, an attribute, and the groups that its GPU may come from."""
 
-Load = tuple[needs.Need, ...]
+type Load = tuple[needs.Need, ...]
 """The requests served by one GPU: a whole-GPU request, or one or more shares."""
 
 

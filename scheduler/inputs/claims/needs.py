@@ -12,7 +12,7 @@ from scheduler.core.model.claims import DRIVER, MAX_RESULTS, MILLI, Partition
 from scheduler.inputs.claims import device_catalog, request_policies
 from scheduler.inputs.objects import claims, device_classes, sharing_configs
 
-Classes = Mapping[str, device_classes.DeviceClass]
+type Classes = Mapping[str, device_classes.DeviceClass]
 
 UNSUITED = "no device in the cluster matches its class and selectors"
 

@@ -19,8 +19,8 @@ from scheduler.inputs.claims import device_catalog, needs
 from scheduler.inputs.claims.selectors import budgets, cel_device
 from scheduler.inputs.objects import claims, device_classes
 
-Specs = Mapping[str, claims.Spec]
-Classes = Mapping[str, device_classes.DeviceClass]
+type Specs = Mapping[str, claims.Spec]
+type Classes = Mapping[str, device_classes.DeviceClass]
 
 VFIO = "vfio"
 

@@ -29,12 +29,12 @@ from scheduler.inputs.claims.needs import RequestError
 from scheduler.inputs.objects import device_classes, extended_claims, node_selection, pods, sharing_configs
 from scheduler.inputs.objects.claims import Claim, Request, Spec, read_spec
 
-Key = tuple[str, str]
+type Key = tuple[str, str]
 """A namespace and a name, as the informer store keys objects."""
 
-Specs = Mapping[str, Spec]
+type Specs = Mapping[str, Spec]
 
-Amounts = tuple[tuple[str, int], ...]
+type Amounts = tuple[tuple[str, int], ...]
 
 
 class Fleet(Protocol):

@@ -41,7 +41,7 @@ class Capacity:
         return amount if amount <= min(self.most, self.value) else None
 
 
-Capacities = Mapping[str, Capacity]
+type Capacities = Mapping[str, Capacity]
 """A device's capacities by name, without the driver's domain prefix."""
 
 

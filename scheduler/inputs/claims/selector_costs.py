@@ -11,8 +11,8 @@ from scheduler.inputs.claims import claim_drivers, device_catalog, needs, passth
 from scheduler.inputs.claims.selectors import budgets, cel_device
 from scheduler.inputs.objects import claims, device_classes
 
-Classes = Mapping[str, device_classes.DeviceClass]
-RequestOptions = Sequence[claims.Request] | Sequence[claim_drivers.DeviceKind]
+type Classes = Mapping[str, device_classes.DeviceClass]
+type RequestOptions = Sequence[claims.Request] | Sequence[claim_drivers.DeviceKind]
 
 MAX_CACHED = 4096
 

@@ -7,7 +7,7 @@ from scheduler.inputs.claims import claim_drivers
 from scheduler.inputs.cluster import fleet
 from scheduler.inputs.objects import claims, device_classes
 
-Classes = Mapping[tuple[str, str], device_classes.DeviceClass]
+type Classes = Mapping[tuple[str, str], device_classes.DeviceClass]
 """DeviceClasses keyed by `("", name)`, as in the informer store."""
 
 

@@ -13,7 +13,7 @@ from scheduler.core.model.claims import MILLI, Allocation, Device, Partition
 from scheduler.inputs.cluster import fleet
 from scheduler.inputs.objects import claims
 
-Place = tuple[str, str, str]
+type Place = tuple[str, str, str]
 """Driver, pool and device."""
 
 

@@ -160,7 +160,7 @@ class Exclusion(enum.StrEnum):
     RETURNING = "Returning"
 
 
-Value = (
+type Value = (
     nodes.Node
     | resource_slices.ResourceSlice
     | taint_rules.Rule

@@ -17,10 +17,10 @@ from scheduler.inputs.claims.other_drivers import shared_counters
 from scheduler.inputs.cluster import caches
 from scheduler.inputs.objects import claims, pods
 
-Counted = Callable[[str], tuple[tuple[str, int], ...]]
+type Counted = Callable[[str], tuple[tuple[str, int], ...]]
 """Maps a pod UID to the resources that the decision machine already charges to that pod."""
 
-Device = tuple[str, str, str]
+type Device = tuple[str, str, str]
 """Driver, pool and name."""
 
 

@@ -27,7 +27,7 @@ from scheduler.inputs.objects import claims, node_devices, pods
 
 log = structlog.get_logger()
 
-Taints = tuple[node_constraints.Taint, ...]
+type Taints = tuple[node_constraints.Taint, ...]
 
 SLICES = 12
 """The maximum number of MIG memory slices on any GPU."""

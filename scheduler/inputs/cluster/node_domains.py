@@ -55,7 +55,7 @@ class NodeDomains:
     read_by: tuple[Paths, tuple[str, ...]] | None = field(default=None, compare=False, repr=False)
 
 
-Machines = Mapping[str, nodes.NodeTopology]
+type Machines = Mapping[str, nodes.NodeTopology]
 
 
 def places(

@@ -6,7 +6,7 @@ from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.cluster.indexes import pod_sets
 from scheduler.inputs.objects import volumes
 
-Attached = dict[str, dict[informer_store.Key, list[informer_store.Key]]]
+type Attached = dict[str, dict[informer_store.Key, list[informer_store.Key]]]
 """The volumes of a node by storage driver, each with the pods there that use it."""
 
 

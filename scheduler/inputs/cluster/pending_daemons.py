@@ -12,7 +12,7 @@ from scheduler.inputs.objects import nodes, pods
 WAIT_S = 3.0
 """A DaemonSet that has not created a pod for a node within this time is assumed not to run there."""
 
-Nodes = Mapping[str, nodes.Node | None]
+type Nodes = Mapping[str, nodes.Node | None]
 
 
 def expected(names: Collection[str], cache: caches.ClusterCache, before: Nodes) -> Iterator[tuple[str, pods.Pod]]:

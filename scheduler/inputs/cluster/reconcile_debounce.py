@@ -26,7 +26,7 @@ DEFER_MAX_S = 8.0
 
 _GATED, _UNGATED, _BOUND = range(3)
 
-Members = dict[informer_store.Key, pods.Pod]
+type Members = dict[informer_store.Key, pods.Pod]
 
 
 @dataclass(slots=True, eq=False)

@@ -9,7 +9,7 @@ from scheduler.inputs.workloads import gang_specs, observed_gangs, operators
 
 QUEUE_NAME = f"{kueue.GROUP}/queue-name"
 
-Owner = tuple[str, str, str]
+type Owner = tuple[str, str, str]
 """A kind, a namespace and a name."""
 
 

@@ -134,7 +134,7 @@ def full(pod: pods.Pod, cache: caches.ClusterCache) -> str:
     return ""
 
 
-Coming = Iterable[tuple[pods.Pod, int]]
+type Coming = Iterable[tuple[pods.Pod, int]]
 """Pods that may not exist yet, as pairs of a template and a pod count."""
 
 

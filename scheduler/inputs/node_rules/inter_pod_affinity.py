@@ -19,9 +19,9 @@ from scheduler.inputs.workloads import observed_gangs, operators
 
 Requirement = node_constraints.Requirement
 Term = pod_spreading.AffinityTerm
-Gang = observed_gangs.Identity | None
-Preference = tuple[int, tuple[Requirement, ...]]
-There = Mapping[str, tuple[str, ...]]
+type Gang = observed_gangs.Identity | None
+type Preference = tuple[int, tuple[Requirement, ...]]
+type There = Mapping[str, tuple[str, ...]]
 
 SPREAD_WEIGHT = 100
 """The penalty for each pod that a soft topology spread counts. It equals the highest weight of an affinity term."""

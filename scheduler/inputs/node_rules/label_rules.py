@@ -16,7 +16,7 @@ from scheduler.inputs.node_rules import (
 from scheduler.inputs.objects import pod_spreading, pods
 from scheduler.inputs.workloads import observed_gangs
 
-ByRole = Mapping[str, Sequence[pods.Pod]]
+type ByRole = Mapping[str, Sequence[pods.Pod]]
 
 
 class LabelRules(framework.NodeRule):

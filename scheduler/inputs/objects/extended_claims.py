@@ -7,8 +7,6 @@ The claims use templates with generated names (`template_name`). These need not 
 template that a waiting pod references.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
@@ -19,8 +17,8 @@ import msgspec
 from scheduler.core.model import names, quantities
 from scheduler.core.model.claims import MILLI
 
-Spec = dict[str, Any]
-Operation = dict[str, Any]
+type Spec = dict[str, Any]
+type Operation = dict[str, Any]
 
 MOST = 128
 """The maximum device count of one request. A claim has at most 32 requests with 128 devices in total."""

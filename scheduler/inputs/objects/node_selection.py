@@ -8,7 +8,7 @@ from typing import Any
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import names, node_constraints, other_owners
 
-Terms = tuple[tuple[node_constraints.Requirement, ...], ...]
+type Terms = tuple[tuple[node_constraints.Requirement, ...], ...]
 
 LIFECYCLE = node_constraints.LIFECYCLE_TAINT_PREFIX
 """The key prefix of node lifecycle taints. Only pods that tolerate such a taint by key are placed on the node.

@@ -4,8 +4,6 @@ The scheduler and the driver both use this module, so that the scheduler plans n
 Decoding is strict: an unknown field or value is never ignored, but raises an error that gives its path.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Annotated, Any, Literal, NamedTuple
 
@@ -118,8 +116,8 @@ class MigDeviceConfig(_Strict):
     device_order: Literal["Plan", "Pci"] = pydantic.Field("Plan", alias="deviceOrder")
 
 
-Config = GpuConfig | MigDeviceConfig
-Kind = type[GpuConfig] | type[MigDeviceConfig]
+type Config = GpuConfig | MigDeviceConfig
+type Kind = type[GpuConfig] | type[MigDeviceConfig]
 
 KINDS: dict[str, Kind] = {"GpuConfig": GpuConfig, "MigDeviceConfig": MigDeviceConfig}
 

@@ -9,7 +9,7 @@ from scheduler.core.model.resource_slices import fields, vendors, whole_reader
 from scheduler.inputs.objects import node_devices, resource_slices
 from scheduler.inputs.objects.resource_slices import Content, ResourceSlice
 
-Entries = Mapping[str, tuple[str, JsonObject]]
+type Entries = Mapping[str, tuple[str, JsonObject]]
 """Maps a device name to its driver and its slice entry."""
 
 

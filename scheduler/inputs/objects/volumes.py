@@ -7,7 +7,7 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import node_constraints, quantities
 from scheduler.inputs.objects import node_selection
 
-Terms = tuple[tuple[node_constraints.Requirement, ...], ...]
+type Terms = tuple[tuple[node_constraints.Requirement, ...], ...]
 """Node selector terms: a node must meet all requirements of at least one term. () matches every node."""
 
 KINDS = ("volumeclaims", "volumes", "storageclasses")

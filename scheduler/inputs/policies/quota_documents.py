@@ -1,7 +1,5 @@
 """Parses the ``Quotas`` document, which gives each tenant's GPU quota to the live scheduler and to replays."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated, Literal
 

@@ -1,7 +1,5 @@
 """Parses ``Reservation`` documents, which reserve nodes for a tenant or for maintenance during a time window."""
 
-from __future__ import annotations
-
 import datetime
 import re
 import zoneinfo

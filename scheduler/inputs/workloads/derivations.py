@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import gang_specs, observed_gangs, recognition
 
-Lookup = Any
+type Lookup = Any
 """A data source passed to `recognition.recognize`: either `gang_specs.Objects` or a function.
 
 Each call must return a value that is never mutated, or raise ValueError.

@@ -8,7 +8,7 @@ from scheduler.core.model import gangs, node_constraints, requests
 from scheduler.inputs.objects import node_selection, pods
 from scheduler.inputs.workloads import gang_builder, gang_specs, observed_gangs, roles
 
-Foresee = Callable[[pods.Pod], requests.PodRequest]
+type Foresee = Callable[[pods.Pod], requests.PodRequest]
 """Computes the request of a future pod from its template, before its claims exist."""
 
 

@@ -12,7 +12,7 @@ from scheduler.core.model.annotations import MAX_PODS
 from scheduler.inputs.objects import pods, tenants
 from scheduler.inputs.workloads import observed_gangs, watched_kinds, well_known
 
-Turn = tuple[int, bool, bool]
+type Turn = tuple[int, bool, bool]
 """The sort key for ranking a group's pods: higher priority first, then leaders, then non-preemptible pods."""
 
 MAX_COMPLETIONS = 2**31 - 1

@@ -77,7 +77,7 @@ def wait(
     return Verdict(waiting, recheck_at)
 
 
-Hold = Callable[[ClusterView, observed_gangs.ObservedGang, float], Verdict | None]
+type Hold = Callable[[ClusterView, observed_gangs.ObservedGang, float], Verdict | None]
 """A check that can keep a gang out of the queue. It runs only for complete, unplaced gangs, and returns None to pass."""
 
 
@@ -89,5 +89,5 @@ class Gated:
     message: str = ""
 
 
-PodHold = Callable[[ClusterView, observed_gangs.Identity, pods.Pod, float], Gated | None]
+type PodHold = Callable[[ClusterView, observed_gangs.Identity, pods.Pod, float], Gated | None]
 """A check before ungating a claimless pod whose gang has no devices. It returns None to let the pod be ungated."""

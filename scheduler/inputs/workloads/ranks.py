@@ -22,7 +22,7 @@ from scheduler.core.model import names
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import gang_specs, observed_gangs
 
-Order = tuple[bool, bool, str, str]
+type Order = tuple[bool, bool, str, str]
 
 _NUMBER = re.compile(r"([0-9]+)")
 

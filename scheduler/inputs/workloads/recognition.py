@@ -30,7 +30,7 @@ from scheduler.inputs.workloads import (
 )
 from scheduler.inputs.workloads.groups import group_rules, shared_groups
 
-RequestOf = Callable[[pods.Pod], requests.PodRequest]
+type RequestOf = Callable[[pods.Pod], requests.PodRequest]
 """Computes a pod's request. It raises `NotYet` while the pod's claims are missing, and ValueError if they are invalid."""
 
 

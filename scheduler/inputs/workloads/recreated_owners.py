@@ -9,7 +9,7 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import observed_gangs, operators
 
-Owners = Mapping[tuple[str, str], str]
+type Owners = Mapping[tuple[str, str], str]
 """UIDs by kind and name."""
 
 

@@ -14,9 +14,9 @@ from scheduler.inputs.workloads.groups import group_labels
 PARTED = "-from-"
 """The separator between role name and start index in the name of a split-off role, as in ``worker-from-4``."""
 
-RequestOf = Callable[[pods.Pod], requests.PodRequest]
+type RequestOf = Callable[[pods.Pod], requests.PodRequest]
 
-Hopeless = Callable[[gangs.Gang], bool]
+type Hopeless = Callable[[gangs.Gang], bool]
 """Returns whether a gang would not fit even in an empty cluster."""
 
 MOST_RUNS = 64
@@ -532,7 +532,7 @@ def shares_devices(pod: pods.Pod) -> bool:
     return bool(pod.claims) and all(ref.claim and not ref.template for ref in pod.claims)
 
 
-Kind = tuple[str, requests.PodRequest, str]
+type Kind = tuple[str, requests.PodRequest, str]
 """The key that groups mixed pods into roles: (role annotation, request, task)."""
 
 

@@ -51,7 +51,7 @@ KEYS = (names.REQUIRED_LEVEL, names.PREFERRED_LEVEL, names.SEGMENT_LEVEL, names.
 
 SHARED = (*(key for key in annotations.READ_ANNOTATIONS if key not in OWN), *KUEUE)
 
-Notes = Mapping[str, str]
+type Notes = Mapping[str, str]
 
 
 @dataclass(frozen=True, slots=True)

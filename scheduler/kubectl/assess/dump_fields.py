@@ -14,7 +14,7 @@ from scheduler.inputs.objects import pod_resources, volumes
 from scheduler.inputs.workloads import operators
 from scheduler.programs.service.offline import listings
 
-Fields = Mapping[str, "Fields | None"]
+type Fields = Mapping[str, "Fields | None"]
 """A nested allowlist of fields. A field mapped to None is filtered by `_without_text` instead."""
 
 

@@ -1,7 +1,5 @@
 """The options of ``kubectl muster assess``. The engine is imported when the command runs, so that help stays quick."""
 
-from __future__ import annotations
-
 import glob
 import sys
 from pathlib import Path

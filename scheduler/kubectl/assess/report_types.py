@@ -6,10 +6,10 @@ import msgspec
 
 from scheduler.core.model import devices
 
-Gpus = int | float
+type Gpus = int | float
 """A number of GPUs; a fraction only where pods hold shares or partitions."""
 
-Verdict = Literal["Starts", "Waits", "NeverFits", "FitsOnceAdmitted", "Unknown"]
+type Verdict = Literal["Starts", "Waits", "NeverFits", "FitsOnceAdmitted", "Unknown"]
 Obstacle = Literal["NodeNotEligible", "TooFewOnNode", "OtherResources", "JobDoesNotFit"]
 
 

@@ -1,7 +1,5 @@
 """The commands for AI agents: `approvals`, `approve` and `mcp`."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What all commands share: connection and output options, queries, and exit codes."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
@@ -35,10 +33,10 @@ FORMATS: Mapping[str, Callable[[scheduler_client.Answer], str]] = {
 }
 
 
-Command = Callable[..., Any]
+type Command = Callable[..., Any]
 
 
-Fallback = Callable[["client.Client"], Awaitable[scheduler_client.Answer]]
+type Fallback = Callable[["client.Client"], Awaitable[scheduler_client.Answer]]
 
 
 class ConnectedCommand(help_sections.Command):

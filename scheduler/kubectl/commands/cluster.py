@@ -1,7 +1,5 @@
 """The commands that show the whole cluster: `topology`, `top`, `usage`, `mix` and `calendar`."""
 
-from __future__ import annotations
-
 import functools
 import sys
 from collections.abc import Mapping, Sequence

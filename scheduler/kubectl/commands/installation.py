@@ -1,7 +1,5 @@
 """The commands that check and bypass an installation: `doctor` and `bypass`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

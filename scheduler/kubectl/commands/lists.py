@@ -1,7 +1,5 @@
 """The commands that list gangs: `gangs` and `queue`."""
 
-from __future__ import annotations
-
 import functools
 import sys
 from typing import Any

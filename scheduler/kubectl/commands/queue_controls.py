@@ -1,7 +1,5 @@
 """The commands that change the queue: `hold`, `release`, `priority`, `stop` and `resume`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

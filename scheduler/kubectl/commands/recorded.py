@@ -1,7 +1,5 @@
 """The commands that read the observer's record: `history`, `report` and `decisions`."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 from typing import Any

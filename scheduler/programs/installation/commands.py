@@ -1,7 +1,5 @@
 """The commands ``doctor``, ``leave`` and ``manifests`` of ``muster-scheduler``."""
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import json

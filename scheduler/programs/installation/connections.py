@@ -1,7 +1,5 @@
 """Read-only checks of the connectivity between Muster's components, and of node and device ownership."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime
 import ssl

@@ -16,8 +16,8 @@ KUEUE = f"{kueue.GROUP}/{kueue.VERSIONS[0]}"
 ATTEMPTS = 10
 """How often a write is tried. Kueue updates the same objects meanwhile."""
 
-Report = Callable[[str], None]
-Change = Callable[[JsonDict], JsonDict | None]
+type Report = Callable[[str], None]
+type Change = Callable[[JsonDict], JsonDict | None]
 """Returns the merge patch for an object, or None if it needs none."""
 
 

@@ -1,7 +1,5 @@
 """Access to the Helm chart, manifests and examples that ship with the Python package."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

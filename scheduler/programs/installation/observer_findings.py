@@ -1,7 +1,5 @@
 """The `doctor` checks of the observer: it is recording, and in observe mode no object still depends on the scheduler."""
 
-from __future__ import annotations
-
 import dataclasses
 import time
 from collections.abc import AsyncIterator, Sequence

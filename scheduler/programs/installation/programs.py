@@ -1,7 +1,5 @@
 """Console script entry points. If a dependency is missing, each names the pip extra to install."""
 
-from __future__ import annotations
-
 import atexit
 import gc
 import importlib

@@ -5,8 +5,6 @@ Otherwise two allocators could assign the same device. Running pods keep their d
 their node's driver runs, because the kubelet calls it to unprepare the devices.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time
@@ -48,7 +46,7 @@ AT_ONCE = 32
 STOP_S = 45.0
 """How long to wait for Muster's pods to terminate. It exceeds their grace period, so only unreachable nodes hit it."""
 
-Report = Callable[[str], None]
+type Report = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)

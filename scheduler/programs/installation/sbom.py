@@ -6,8 +6,6 @@ Debian packages are read from dpkg's status file, Python packages from their met
 their build leaves. Nothing in the image is run, and the output is reproducible. SOURCE_DATE_EPOCH sets the date.
 """
 
-from __future__ import annotations
-
 import datetime
 import email.parser
 import hashlib

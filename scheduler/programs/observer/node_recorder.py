@@ -14,7 +14,7 @@ from scheduler.programs.observer import job_recorder, record_folder, records
 
 RAW_SLICES = "slices.raw"
 
-RawSlice = tuple[str, str, bytes]
+type RawSlice = tuple[str, str, bytes]
 """Node, driver and JSON."""
 
 

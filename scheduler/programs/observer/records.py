@@ -50,7 +50,7 @@ PENDING, GATED = -1, -2
 ROLES = pydantic.TypeAdapter(tuple[gangs.Role, ...])
 
 Interval = tuple[int, int]
-Files = Mapping[str, bytes]
+type Files = Mapping[str, bytes]
 
 
 class RecordError(bad_input.BadInput):

@@ -1,7 +1,5 @@
 """The command ``muster-scheduler``."""
 
-from __future__ import annotations
-
 import functools
 import sys
 from collections.abc import Callable, Sequence

@@ -75,7 +75,7 @@ NAMESPACE = explain_routes.Parameter("namespace", "Namespace.")
 NAME = explain_routes.Parameter("name", "Name.")
 
 
-Ask = Callable[[explain_routes.ExplainRequest], Awaitable[msgspec.Struct]]
+type Ask = Callable[[explain_routes.ExplainRequest], Awaitable[msgspec.Struct]]
 
 
 @dataclass(slots=True, eq=False)

@@ -15,7 +15,7 @@ from simulator.kernel import jit
 from simulator.kernel.quick import queues
 from simulator.kernel.replay import NOBODY
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 BACKFILL_UNTIL, DEBT, AT, OUTRANKED_AT = range(4)
 """Columns of ``Drains.values``, as in `drain_debts.Drain` and ``QueueEntry``."""

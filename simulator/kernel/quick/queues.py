@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 
 from simulator.kernel import jit, replay
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 NOBODY = replay.NOBODY
 

@@ -11,8 +11,8 @@ from scheduler.core.gang.queries import gang_times
 from scheduler.core.model import gangs
 from simulator.kernel import jit
 
-Ints = NDArray[np.int64]
-Floats = NDArray[np.float64]
+type Ints = NDArray[np.int64]
+type Floats = NDArray[np.float64]
 
 UNKNOWN = -1.0
 """Sentinel for a run time that cannot be estimated."""

@@ -17,8 +17,8 @@ from simulator.kernel.quick import queues, run_times
 from simulator.kernel.quick.drains import Drains
 from simulator.kernel.quick.sweeps import Sweeps
 
-Ints = NDArray[np.int64]
-Floats = NDArray[np.float64]
+type Ints = NDArray[np.int64]
+type Floats = NDArray[np.float64]
 
 NOBODY = replay.NOBODY
 

@@ -8,7 +8,7 @@ from numpy.typing import NDArray
 from scheduler.core.gang.parts import sweeps
 from simulator.kernel import jit
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 NO_SWEEP = -1
 

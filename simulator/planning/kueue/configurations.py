@@ -10,7 +10,7 @@ from scheduler.core.model import quantities
 from simulator.planning.kueue import objects
 from simulator.trace import cell_values
 
-Item = Mapping[str, Any]
+type Item = Mapping[str, Any]
 
 FILE = "controller_manager_config.yaml"
 """Key of the ConfigMap ``kueue-manager-config``."""

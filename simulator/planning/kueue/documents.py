@@ -13,7 +13,7 @@ from simulator.planning.kueue.inputs import applied_objects, refused_fields
 from simulator.trace import content
 from simulator.trace.formats import kubernetes
 
-Item = Mapping[str, Any]
+type Item = Mapping[str, Any]
 
 COMMAND = (
     "kubectl get clusterqueues,cohorts,resourceflavors,topologies.kueue.x-k8s.io,admissionchecks,localqueues"

@@ -19,10 +19,10 @@ class Fit(IntEnum):
     YES = 4
 
 
-Grade = tuple[Fit, float]
+type Grade = tuple[Fit, float]
 """How a flavor would do, and from how far above quota is borrowed."""
 
-Evicting = Callable[[objects.Workload, quota_trees.Node, objects.Pair, int], tuple[Fit, int]]
+type Evicting = Callable[[objects.Workload, quota_trees.Node, objects.Pair, int], tuple[Fit, int]]
 """Says what evictions would bring: a `Fit`, and from how far above quota is borrowed then."""
 
 
@@ -52,7 +52,7 @@ def said(resource: str, amount: int) -> str:
     return str(amount)
 
 
-Choices = dict[str, Choice]
+type Choices = dict[str, Choice]
 """Choice by resource."""
 
 

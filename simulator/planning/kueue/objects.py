@@ -6,10 +6,10 @@ from dataclasses import dataclass, field, replace
 
 from scheduler.core.model import gangs, node_constraints
 
-Pair = tuple[str, str]
+type Pair = tuple[str, str]
 """A flavor and a resource."""
 
-Amounts = Mapping[Pair, int]
+type Amounts = Mapping[Pair, int]
 
 
 @dataclass(frozen=True, slots=True)

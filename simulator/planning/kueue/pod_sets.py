@@ -10,7 +10,7 @@ from scheduler.core.model import gangs, node_constraints, quantities
 from simulator.planning.kueue import configurations, objects
 from simulator.trace.formats import kubernetes
 
-Item = Mapping[str, Any]
+type Item = Mapping[str, Any]
 
 ANNOTATION = "kueue.x-k8s.io/podset-"
 LAYERS = "podsetSliceRequiredTopologyConstraints"

@@ -140,7 +140,7 @@ def going(admitted: objects.Admitted, queue: quota_trees.Node) -> tuple[bool, in
     return own.queue == queue.name, own.priority, -admitted.since_s, own.uid
 
 
-UsageOf = Callable[[objects.Admitted], float | None]
+type UsageOf = Callable[[objects.Admitted], float | None]
 """Says what the LocalQueue of a workload has used; None where that is no matter."""
 
 

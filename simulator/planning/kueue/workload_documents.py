@@ -9,8 +9,8 @@ from typing import Any
 from simulator.planning.kueue import configurations, objects, pod_sets
 from simulator.planning.kueue.inputs import applied_objects, job_owners, pod_defaults, topology_assignments
 
-Item = Mapping[str, Any]
-Kinds = Mapping[str, list[Item]]
+type Item = Mapping[str, Any]
+type Kinds = Mapping[str, list[Item]]
 
 PREFIX = "kueue.x-k8s.io/"
 NAMESPACE_NAME = "kubernetes.io/metadata.name"

@@ -53,7 +53,7 @@ class Unit(NamedTuple):
     milli: int = 1000
 
 
-Amounts = Iterator[tuple[Unit, int]]
+type Amounts = Iterator[tuple[Unit, int]]
 
 
 def named_claims(spec: Item) -> list[str]:

@@ -12,7 +12,7 @@ from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import gang_families, gang_specs, identities, watched_kinds
 from simulator.trace.dumps.times import Item
 
-Key = tuple[str, str, str]
+type Key = tuple[str, str, str]
 """A namespace, a kind and a name."""
 
 OWNER_LABELS = {

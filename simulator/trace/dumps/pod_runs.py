@@ -31,7 +31,7 @@ class Run:
         return self.gpus * (self.end_s - self.start_s)
 
 
-Slot = list[Run]
+type Slot = list[Run]
 """A pod and its replacements."""
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from scheduler.inputs.objects import pods
 
-Item = Mapping[str, Any]
+type Item = Mapping[str, Any]
 
 
 def seconds(stamp: Any) -> float:

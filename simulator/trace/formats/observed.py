@@ -1,7 +1,5 @@
 """The record of a cluster's jobs: Muster's columns, and the time in which each pod held its GPUs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Kubeconfigs and service accounts of all kinds, against a server that asks for certificates."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json
@@ -18,7 +16,7 @@ from aiohttp import web
 from scheduler.common.apiserver import access, client, credentials, errors, proxies
 from tests.testbed.parts import pki
 
-Entry = dict[str, Any]
+type Entry = dict[str, Any]
 
 REFUSED = ("Bearer old", "old")
 """What the server knows no more: a header, and the name in a certificate."""

@@ -11,7 +11,7 @@ from tests.testbed.embedded import direct
 
 pytestmark = pytest.mark.usefixtures("virtual_time")
 
-Refusal = tuple[int, dict[str, str]] | None
+type Refusal = tuple[int, dict[str, str]] | None
 
 
 class Server(client.Client):

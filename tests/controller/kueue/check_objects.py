@@ -1,7 +1,5 @@
 """Workloads, and an admission check without a cluster."""
 
-from __future__ import annotations
-
 import dataclasses
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Projections of Kueue's objects in both versions, and every turn that a Workload with our check can take."""
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 from typing import Any

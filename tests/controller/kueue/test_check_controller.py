@@ -1,7 +1,5 @@
 """The admission check over the embedded server: the version that is served, conflicts, failures, and Kueue that goes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """The admission check against the real Kueue: what a scripted planner answers becomes of Jobs."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

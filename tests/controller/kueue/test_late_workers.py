@@ -33,7 +33,7 @@ from tests.support.statuses import status
 
 __all__ = ["home"]
 
-Hosts = dict[str, list[str]]
+type Hosts = dict[str, list[str]]
 """By pod set, one for each pod."""
 
 

@@ -15,7 +15,7 @@ PLAN, LARGER = (
     for size in (2, 3)
 )
 TrackedGang = tracked_gangs.TrackedGang
-Step = Callable[[TrackedGang], object]
+type Step = Callable[[TrackedGang], object]
 
 
 def placed(gang: TrackedGang) -> None:

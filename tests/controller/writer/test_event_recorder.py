@@ -1,7 +1,5 @@
 """Events: series, rates and bounds without a server; what is written, on the embedded and on real API servers."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

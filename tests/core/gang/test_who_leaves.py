@@ -231,7 +231,7 @@ def test_more_important_gangs_leave_before_a_budget_is_broken_by_several(size: i
 # A quota that is used up: less important gangs of the same tenant leave, as with Kueue's `withinClusterQueue: LowerPriority`.
 
 
-Loss = tuple[int, int, int]
+type Loss = tuple[int, int, int]
 
 
 def least_loss(running: list[gangs.Gang], lacks: int, ran_s: dict[str, int]) -> Loss:

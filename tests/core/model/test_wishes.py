@@ -1,7 +1,5 @@
 """Annotations of users: what is read, and every refusal with its field and its remedy."""
 
-from __future__ import annotations
-
 import contextlib
 
 import pytest

@@ -212,7 +212,7 @@ def demanding(draw: strategies.DrawFn) -> Gang:
     return replace(gang, roles=(replace(role, request=pod),))
 
 
-Devices = tuple[tuple[int, ...], tuple[int, ...]]
+type Devices = tuple[tuple[int, ...], tuple[int, ...]]
 """A number for each GPU, and one for each NIC: milli left and NICs left, or their NUMA nodes."""
 
 

@@ -11,7 +11,7 @@ from tests.deploy.chart.releases import helm
 from tests.testbed import clusters
 from tools import manifests
 
-Item = dict[str, Any]
+type Item = dict[str, Any]
 
 
 @dataclass

@@ -4,8 +4,6 @@ NVIDIA's programs do not run. The plugin is the testbed's, on a real kubelet; th
 simulated nodes. Each workload has nodes or a resource to itself, so the number of its pods that can run is fixed.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import json

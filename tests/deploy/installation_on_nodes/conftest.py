@@ -1,7 +1,5 @@
 """One cluster for the tests of this folder: two nodes with stand-in GPUs, and a registry with today's images."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

@@ -3,8 +3,6 @@
 The recipe of this image is not the release's own, which takes several times as long.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 import os

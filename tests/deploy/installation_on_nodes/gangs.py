@@ -1,7 +1,5 @@
 """Gangs in a cluster with real kubelets, and what tells that they went on while Muster was replaced."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

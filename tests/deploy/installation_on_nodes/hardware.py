@@ -4,8 +4,6 @@ A policy of the API server gives the driver's pods the stand-in in place of the 
 are.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Every version of some kinds of objects while a test runs, so that what was wrong for a moment is found too."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

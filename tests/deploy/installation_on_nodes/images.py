@@ -4,8 +4,6 @@ Both stay in the user's cache folder, so equal recipes are built once. There is 
 machine.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """An installation of Muster, as the stories of this folder ask it and remove it."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import sys

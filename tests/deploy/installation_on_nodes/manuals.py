@@ -1,7 +1,5 @@
 """The commands that the project's pages show, run as an administrator runs them."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -3,8 +3,6 @@
 One registry serves several networks, under one name: a cluster's own network does not reach the machine's.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hashlib

@@ -3,8 +3,6 @@
 The file's name puts it first, before other tests add simulated nodes to the cluster.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import sys

@@ -4,8 +4,6 @@ The tests are the steps of one story and run in their order, on real kubelets wi
 nvidia.com/gpu, and each step runs the commands of docs/adoption.md.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import time

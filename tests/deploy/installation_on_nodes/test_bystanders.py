@@ -4,8 +4,6 @@ The tests are the steps of one story and run in their order. After each, everyth
 Each tier can run alone. The last two steps need the handover before them.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Muster as a user installs it: by the installation guide's commands, on real kubelets. The GPUs are stand-ins."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

@@ -8,8 +8,6 @@ The stored data that is checked here are the plans, the driver's checkpoint and 
 reads each stored format.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

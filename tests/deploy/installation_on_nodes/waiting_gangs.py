@@ -1,7 +1,5 @@
 """Equal gangs that wait for one simulated node, so that the order in which they start shows their places."""
 
-from __future__ import annotations
-
 import json
 import time
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """What a refused prepare call returns and leaves behind."""
 
-from __future__ import annotations
-
 from dra_driver.claims import allocated_claims
 from tests.driver import kubelet_client
 from tests.driver.conftest import Node

@@ -1,7 +1,5 @@
 """A stopped driver with prepared claims, and what it publishes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Folders on a small disk of their own, which a test can fill up or make read-only."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

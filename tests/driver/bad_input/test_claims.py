@@ -1,7 +1,5 @@
 """What is wrong with a claim or with the node is told for that claim, by name; a later call succeeds; nothing is lost."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from collections.abc import Callable
@@ -14,7 +12,7 @@ from tests.driver.bad_input import small_disk
 from tests.driver.bad_input.outcomes import PARTITION, errors_of, untouched
 from tests.driver.conftest import Node
 
-MakeNode = Callable[..., Node]
+type MakeNode = Callable[..., Node]
 MALFORMED = {
     "no object": "time slices, please",
     "no kind": {"apiVersion": "gpu.muster.dev/v1alpha1"},

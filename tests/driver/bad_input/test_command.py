@@ -1,7 +1,5 @@
 """A node on which the command cannot work: one sentence that names the object, exit code 1, nothing left behind."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

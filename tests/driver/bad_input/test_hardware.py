@@ -1,7 +1,5 @@
 """Slow, failing and lost hardware below the driver: the real binding on the stand-in library, with the kubelet above."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterator

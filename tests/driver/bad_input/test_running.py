@@ -1,7 +1,5 @@
 """Disk, checkpoint and hardware go bad under a driver that runs: it stays, tells it once, loses nothing, and mends it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable
@@ -19,7 +17,7 @@ from tests.driver.bad_input.outcomes import PARTITION, errors_of, untouched
 from tests.driver.conftest import Node
 from tests.patience import patient, until
 
-MakeNode = Callable[..., Node]
+type MakeNode = Callable[..., Node]
 
 
 @contextlib.asynccontextmanager

@@ -1,7 +1,5 @@
 """NVML that fails, or folders that cannot be written, when the driver starts: it stays, says so, and loses nothing."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The consumed amount decides what is a share, whichever scheduler allocated and on whichever version of Kubernetes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What the API server is told: by and by also where it is away, refuses, or knows it already."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable
 from typing import Any

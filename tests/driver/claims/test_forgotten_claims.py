@@ -1,13 +1,11 @@
 """Claims that are gone from the API, and for which the kubelet never asks again, give their devices back."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from tests.driver import objects
 from tests.driver.conftest import Node
 
-MakeNode = Callable[..., Node]
+type MakeNode = Callable[..., Node]
 
 
 async def test_a_claim_that_everybody_forgot_is_given_back(make_node: MakeNode) -> None:

@@ -1,7 +1,5 @@
 """MPS control daemons: one for each name, with its settings, whoever started it and whatever failed before."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

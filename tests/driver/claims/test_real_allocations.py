@@ -1,7 +1,5 @@
 """What the real kube-scheduler allocates is prepared, and is what `allocations.by_kube_scheduler` writes for the fast tests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Pods on a GPU that is lost or hangs end, and what is left on it is undone once it answers."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal
@@ -17,7 +15,7 @@ from dra_driver.device_sharing import mig_instances
 from tests.driver import host, objects
 from tests.driver.conftest import Node
 
-MakeNode = Callable[..., Node]
+type MakeNode = Callable[..., Node]
 SHARING: dict[str, dict[str, Any]] = {
     "time slices": {"strategy": "TimeSlicing", "timeSlicingConfig": {"interval": "Long"}},
     "MPS": {"strategy": "MPS"},

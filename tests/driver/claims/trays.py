@@ -1,7 +1,5 @@
 """Claims on a tray of an NVL72."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The command ``health``: what is known of each GPU, and an operator's word that faults of one are over."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """A DRA driver of a hundred lines for made-up devices. It keeps the contract, but for the faults that a test plants."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The suite for DRA drivers passes a good one, and finds each fault that is planted."""
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Hosts of every known layout, each written once."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

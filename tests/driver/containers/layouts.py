@@ -3,8 +3,6 @@
 The places are those of the packages: `libcuda.so.1` is a link where the package or `ldconfig` makes one.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Callable, Mapping
@@ -145,4 +143,4 @@ def linked(path: Path, soname: str) -> None:
     source.unlink()
 
 
-Build = Callable[[str], Path]
+type Build = Callable[[str], Path]

@@ -4,8 +4,6 @@ Everything is fetched or built once, into the testbed's cache. All mounts and pr
 namespaces that end with it. It has no network, no device but the usual ones, and no cgroup.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -28,7 +26,7 @@ TRITON = "triton==3.9.0"
 NVIDIA = ("libcuda1", "libnvidia-ptxjitcompiler1", "libglx-nvidia0", "libnvidia-glcore")
 LIBRARIES = f"usr/lib/{platform.machine()}-linux-gnu"
 MODULE = images.PROJECT / "deploy/cdi-hook"
-Edits = dict[str, Any]
+type Edits = dict[str, Any]
 
 PRIVATE = ("unshare", "--mount", "--propagation=private", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
 START = """findmnt --raw --noheadings --output TARGET --types cgroup,cgroup2 | xargs -r -n1 mount -o remount,bind,ro

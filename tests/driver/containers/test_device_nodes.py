@@ -1,7 +1,5 @@
 """Device nodes of the GPU driver that a claim needs: made after a boot that left them out, and IMEX channels."""
 
-from __future__ import annotations
-
 import json
 import os
 import stat

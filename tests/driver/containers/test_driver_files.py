@@ -1,7 +1,5 @@
 """On every known layout of a host the GPU driver is found by itself, and containers of any distribution load CUDA."""
 
-from __future__ import annotations
-
 import os
 import platform
 import shutil

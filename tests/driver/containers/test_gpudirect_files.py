@@ -1,7 +1,5 @@
 """Programs whose data goes straight to GPU memory, past the host's, find the kernel modules for that."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

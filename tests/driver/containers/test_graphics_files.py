@@ -1,7 +1,5 @@
 """Programs that draw, or compute with OpenCL, find the GPU driver in their container."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Pods with a user namespace of their own find the nodes of their devices on the host, where the runtime binds them from."""
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

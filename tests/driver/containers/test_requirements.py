@@ -1,7 +1,5 @@
 """`doctor` names each requirement of GPU containers that a node lacks, and what to do about it."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from dataclasses import replace

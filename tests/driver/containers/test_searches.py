@@ -1,7 +1,5 @@
 """What the host has is looked for again only after a change, and each change counts for the next container."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

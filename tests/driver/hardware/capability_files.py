@@ -1,7 +1,5 @@
 """The capability files of MIG instances."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 

@@ -16,7 +16,7 @@ from scheduler.core.model.machine_models import catalog
 from tests.driver.hardware import library, machine
 
 VIRTUAL = "sys/devices/virtual"
-Place = tuple[str, int, str]
+type Place = tuple[str, int, str]
 """PCI address, NUMA node, and the folder above it; "" for a function directly on its host bridge."""
 
 

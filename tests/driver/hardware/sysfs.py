@@ -10,7 +10,7 @@ from dra_driver.probe import pci
 from scheduler.core.model import devices, nodes
 from tests.driver.hardware.machine import DRIVER
 
-Device = devices.Gpu | devices.Nic | devices.Accelerator
+type Device = devices.Gpu | devices.Nic | devices.Accelerator
 CODES = {
     (product.kind, product.model): tuple(f"0x{part}" for part in key.split(":"))
     for key, product in pci.mapping().items()

@@ -1,7 +1,5 @@
 """Whole GPUs, partitions and shared GPUs are prepared and given back on every machine, with the library of every branch."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Partitions share the media engines of their GPU as nvml.h says, on products that give them out in several ways."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path

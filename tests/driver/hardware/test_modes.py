@@ -1,7 +1,5 @@
 """Changes of modes through the stand-in library behave as nvml.h documents them, with every branch."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 

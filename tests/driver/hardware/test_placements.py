@@ -3,8 +3,6 @@
 Random claims are allocated by the counters alone, as a scheduler does, then prepared through the real binding.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import tempfile

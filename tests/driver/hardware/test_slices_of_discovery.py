@@ -1,7 +1,5 @@
 """What is discovered is what a reader of our slices gets back: for every machine, MIG mode, lost GPU and server."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

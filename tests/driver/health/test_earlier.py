@@ -1,7 +1,5 @@
 """A fault is what got worse: links, fabrics and counts beside earlier readings of this boot, also over a restart."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """GPUs that do not answer, or no longer say something: they are kept from new work, and no fault ends by silence."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Every call of the kubelet is in the log with its number, and each service can be turned off."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import Any

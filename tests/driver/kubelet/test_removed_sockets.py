@@ -1,7 +1,5 @@
 """Sockets that a killed instance leaves, and sockets that somebody removes under a running one."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket
@@ -15,7 +13,7 @@ from tests import patience
 from tests.driver import host, objects
 from tests.driver.conftest import Node
 
-MakeNode = Callable[..., Node]
+type MakeNode = Callable[..., Node]
 KILLED, NEW, STARTING = (f"{i}1111111-0000-0000-0000-000000000001" for i in range(3))
 
 

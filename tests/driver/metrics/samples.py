@@ -1,7 +1,5 @@
 """What tests of metrics share: reading the text format, a kubelet that tells of its pods, and rows of a small machine."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence

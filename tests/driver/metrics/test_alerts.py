@@ -1,7 +1,5 @@
 """The alert rules fire in a real Prometheus that scrapes the real command, and only when they should."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Connections to metrics and probes that take too long or are too many end, and nobody else notices."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 
@@ -15,7 +13,7 @@ from tests.patience import patient, until
 ASK = b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"
 WORKS_S = patient(20)
 
-Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+type Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 async def well() -> str:

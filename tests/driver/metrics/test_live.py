@@ -1,7 +1,5 @@
 """Metrics of the driver on a real node: a pod with a claim gives its names to the series of its devices, and takes them."""
 
-from __future__ import annotations
-
 import urllib.error
 import urllib.request
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Rows of devices and their users, and what is written of them."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The HTTP side: metrics and probes of a running driver."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -1,7 +1,5 @@
 """The names of tenants, from labels in the API."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The counters of the driver's own work, and what it keeps in memory for metrics."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace

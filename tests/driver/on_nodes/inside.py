@@ -1,7 +1,5 @@
 """What a container must see of the devices that it was given, and nothing more."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Sequence
 

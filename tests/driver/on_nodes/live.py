@@ -1,7 +1,5 @@
 """The driver as a process on a real node of the testbed, above the stand-ins for NVML and the host's files."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

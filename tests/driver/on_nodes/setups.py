@@ -1,7 +1,5 @@
 """The driver on a real node, with the classes, selectors and pods that several tests use."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from dataclasses import replace

@@ -3,8 +3,6 @@
 The newest branch is also that of all other tests on real nodes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

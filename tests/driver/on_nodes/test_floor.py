@@ -5,8 +5,6 @@ as they are by default. Shares are turned on and never published, since the sche
 every claim still finds a free GPU, and two pods share one through one claim.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path

@@ -5,8 +5,6 @@ kubelet are small ones in this process, which makes a try so short that every wr
 a part of it under the real ones.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

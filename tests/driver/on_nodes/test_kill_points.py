@@ -3,8 +3,6 @@
 `test_kill.py` tries all points, under a small kubelet.
 """
 
-from __future__ import annotations
-
 import json
 import signal
 from collections.abc import Iterator

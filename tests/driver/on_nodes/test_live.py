@@ -1,7 +1,5 @@
 """The driver as a process on real nodes: real API server, kube-scheduler, kubelet and containers."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import signal

@@ -1,7 +1,5 @@
 """On a real kubelet, one H100 node serves partitions, then all its GPUs, then partitions again."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

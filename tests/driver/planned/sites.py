@@ -3,8 +3,6 @@
 The test is the kubelet. It runs in virtual time, so the GPU driver's programs are replaced by functions.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json
@@ -30,7 +28,7 @@ from tests.driver import allocations, host, objects
 from tests.driver.hardware import library, machine, sysfs
 from tests.support import live, statuses
 
-Item = dict[str, Any]
+type Item = dict[str, Any]
 SLICES = paths.of(paths.RESOURCE, "resourceslices")
 
 

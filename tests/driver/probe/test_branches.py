@@ -3,8 +3,6 @@
 Each combination is a machine as real nodes have it: MIG mode off, on for one GPU, on for all, and PCIe cards without bridges.
 """
 
-from __future__ import annotations
-
 import ctypes
 from collections.abc import Callable
 from dataclasses import replace

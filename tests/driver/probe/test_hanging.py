@@ -1,7 +1,5 @@
 """Calls into the hardware that never return: they keep neither the driver from serving nor its process from ending."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json
@@ -30,7 +28,7 @@ from tests.patience import until
 
 ENTERED = 1000  # how often a rule would still be followed
 
-MakeNode = Callable[..., conftest.Node]
+type MakeNode = Callable[..., conftest.Node]
 
 
 @pytest.fixture

@@ -1,7 +1,5 @@
 """Hardware that answers later than the driver starts, or only to another process."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A fact that cannot be read never costs the device: each optional call fails in turn, with each code that the library has."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from dataclasses import replace

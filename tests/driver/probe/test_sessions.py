@@ -1,7 +1,5 @@
 """An administrator resets a GPU, or changes its MIG mode, while the driver runs; and the faults that this cures end."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

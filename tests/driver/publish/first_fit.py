@@ -4,8 +4,6 @@ Pools by driver and name, slices by object name, devices in list order; the firs
 are summed per pool; a device is given out once.
 """
 
-from __future__ import annotations
-
 import copy
 import random
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -17,8 +15,8 @@ from scheduler.core.model import quantities
 from scheduler.core.model.resource_slices import fields
 from scheduler.core.snapshot import subsets
 
-Entry = dict[str, Any]
-Selector = Callable[[Entry], bool]
+type Entry = dict[str, Any]
+type Selector = Callable[[Entry], bool]
 
 SIZES = {1: 6, 2: 8, 3: 1, 4: 5, 8: 1}
 """GPUs of a claim and how often it comes."""

@@ -23,7 +23,7 @@ from tests.support.operator_manifests import mpi_job, pytorch_job, ray_cluster, 
 from tests.support.statuses import notes
 from tests.support.volumes import local_disks, storage, with_disk
 
-Item = dict[str, Any]
+type Item = dict[str, Any]
 RACK = "muster.dev/rack"
 
 

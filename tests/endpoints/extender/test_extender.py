@@ -1,7 +1,5 @@
 """Decisions: plans rule, devices decide where there is none, and asking changes nothing."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 

@@ -1,7 +1,5 @@
 """A stock kube-scheduler asks our extender, and the pod goes where it says."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What is put together from pieces decodes to the same as what is encoded plainly."""
 
-from __future__ import annotations
-
 import json
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The extender's JSON: recorded requests are read, everything else is refused with a sentence."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 

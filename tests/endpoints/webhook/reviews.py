@@ -1,7 +1,5 @@
 """Admission reviews of pods and their owners."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The gating webhook, without a network: what is gated, what the patch does, what is refused."""
 
-from __future__ import annotations
-
 import base64
 import copy
 import io

@@ -1,7 +1,5 @@
 """The gating webhook as a real API server calls it, on the newest version and on the floor."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import functools

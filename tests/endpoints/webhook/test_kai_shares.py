@@ -1,7 +1,5 @@
 """What whoever asks for a part of a GPU by KAI's annotations reads."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.endpoints.webhook import reviews

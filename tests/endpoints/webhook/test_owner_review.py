@@ -1,7 +1,5 @@
 """What whoever applies a Job or a JobSet reads about its annotations."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The gateway's webhooks, registered with a real API server."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from typing import Any

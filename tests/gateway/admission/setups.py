@@ -1,7 +1,5 @@
 """A policy with pools and requirements, and pods of all kinds."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Webhooks and admission policies, made from one document, do the same to the same pods on a real API server."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import AsyncIterator

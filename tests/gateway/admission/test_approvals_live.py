@@ -1,7 +1,5 @@
 """A real API server lets through only true answers to Approvals."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The policy for pods as manifests."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

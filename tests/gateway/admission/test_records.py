@@ -1,7 +1,5 @@
 """Verdicts and answers stand in the log beside requests, and the commands for the log read them."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 

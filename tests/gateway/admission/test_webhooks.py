@@ -1,7 +1,5 @@
 """What the webhooks answer, and what is on record of it."""
 
-from __future__ import annotations
-
 import copy
 import json
 

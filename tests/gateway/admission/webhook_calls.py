@@ -1,7 +1,5 @@
 """Calls the gateway's webhooks as an API server does."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import copy

@@ -1,7 +1,5 @@
 """Requests as Envoy sends them over gRPC, and what the client gets."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """A decider with a policy, without processes or files of others."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from muster_gateway.authorisation import deciders, knowledge

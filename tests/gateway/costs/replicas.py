@@ -1,7 +1,5 @@
 """Replicas of the gateway that keep their accounts in one store in memory."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 import prometheus_client

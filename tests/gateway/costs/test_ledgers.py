@@ -1,7 +1,5 @@
 """Accounts add up with any number of replicas, whoever hears of a request and whatever fails."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import os

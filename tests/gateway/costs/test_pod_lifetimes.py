@@ -1,7 +1,5 @@
 """A pod's GPUs are in the bill from its binding until it ends, and its requests are charged whatever state it is in."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 from collections import Counter

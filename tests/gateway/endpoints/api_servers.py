@@ -1,7 +1,5 @@
 """A stand-in for an API server, with lists and watches of some collections."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

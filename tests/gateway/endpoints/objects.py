@@ -1,7 +1,5 @@
 """API objects of a small cluster, written as the API server would return them."""
 
-from __future__ import annotations
-
 DRIVER = "gpu.muster.dev"
 
 

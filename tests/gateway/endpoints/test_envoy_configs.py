@@ -1,7 +1,5 @@
 """A real Envoy with the example configuration, whose hint comes by `ext_proc`."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import time

@@ -3,8 +3,6 @@
 Their pods would not run on simulated nodes. So they are processes, and EndpointSlices lead to them.
 """
 
-from __future__ import annotations
-
 import base64
 import itertools
 import json

@@ -7,8 +7,6 @@ whose versions Go takes as they are: that of the lock `controllers` if it has th
 Each download is verified with the checksums of one of the two.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The translator's output as a file for Envoy. Only what a control plane would deliver is filled in: endpoints and secrets."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any

@@ -7,8 +7,6 @@ a real Envoy with that. The Lua scripts are left out of both: a patch copies the
 translation.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

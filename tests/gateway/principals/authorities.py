@@ -1,7 +1,5 @@
 """Authorities for tests: trust domains and issuers that sign whatever they are asked to, right or wrong."""
 
-from __future__ import annotations
-
 import base64
 import datetime
 import json

@@ -1,7 +1,5 @@
 """Tokens that are bound to a key, and their DPoP proofs."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

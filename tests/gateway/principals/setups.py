@@ -1,7 +1,5 @@
 """One policy, its authorities, and questions to it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from cryptography import x509

@@ -1,7 +1,5 @@
 """A token that somebody has copied: what it is worth by the policy's settings, and by what the issuer has bound it to."""
 
-from __future__ import annotations
-
 import multiprocessing
 from pathlib import Path
 from typing import Any

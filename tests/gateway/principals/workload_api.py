@@ -4,8 +4,6 @@ Each line of its input is a state, which it serves from then on: ID, chain, key,
 it writes ``ready``.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import sys

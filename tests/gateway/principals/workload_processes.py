@@ -1,7 +1,5 @@
 """The Workload API of `workload_api` in a process of its own: its protocol can't be loaded beside that of the library."""
 
-from __future__ import annotations
-
 import base64
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """KEDA and Prometheus learn for how many replicas there is room: over the real protocols, from a whole scheduler."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

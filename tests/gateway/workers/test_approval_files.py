@@ -1,7 +1,5 @@
 """Tickets are answered by a command where there is no API server."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import time

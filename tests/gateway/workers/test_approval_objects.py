@@ -1,7 +1,5 @@
 """Tickets become objects, answers become what workers read, and both end."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

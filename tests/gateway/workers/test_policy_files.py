@@ -1,7 +1,5 @@
 """The policy's file is followed: each new text counts once it is right, and nothing is compiled twice."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import subprocess

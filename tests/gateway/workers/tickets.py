@@ -1,7 +1,5 @@
 """Approval objects."""
 
-from __future__ import annotations
-
 import time
 
 NAME = "t-0123"

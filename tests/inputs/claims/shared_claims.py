@@ -4,7 +4,7 @@ from typing import Any
 
 from tests.support import live, mock_clusters
 
-Item = dict[str, Any]
+type Item = dict[str, Any]
 
 
 def pod_with_claims(name: str, claims: str, gang: str = "", size: int = 1, own: int = 2) -> Item:

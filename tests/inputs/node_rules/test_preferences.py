@@ -14,7 +14,7 @@ from tests.support import live
 from tests.support.affinities import PREFERRED
 from tests.support.cluster_nodes import label, nodes
 
-Item = dict[str, Any]
+type Item = dict[str, Any]
 
 APART = {"affinity": {"podAntiAffinity": {PREFERRED: [{"weight": 1, "podAffinityTerm": term(HOST, "web")}]}}}
 

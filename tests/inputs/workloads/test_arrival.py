@@ -1,7 +1,5 @@
 """Whatever the order in which pods and claims arrive, a gang is complete only when it is whole, and always the same one."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Which gang a pod belongs to, told from the pod alone, and which gang a Kueue Workload is about."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

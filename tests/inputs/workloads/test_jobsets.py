@@ -1,7 +1,5 @@
 """JobSets as gangs: roles, ranks, stages, restarts, what finished, exclusive topology."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

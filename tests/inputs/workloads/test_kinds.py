@@ -1,7 +1,5 @@
 """Jobs, LeaderWorkerSets, PodGroups, Kueue's pod groups, annotated gangs and lone pods as gangs."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

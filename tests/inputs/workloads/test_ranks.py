@@ -1,7 +1,5 @@
 """Ranks that users see: a pod keeps its own when others finish, and its successor gets it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Gangs of objects as a real cluster had them (1.37, with JobSet 0.12, LeaderWorkerSet 0.9 and Kueue 0.19), cut down."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

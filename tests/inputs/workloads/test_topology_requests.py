@@ -1,7 +1,5 @@
 """What users and other projects ask of the topology, and what is refused."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """`muster-gateway scaler` and a small fleet, for the tests with KEDA."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from pathlib import Path

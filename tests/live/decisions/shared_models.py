@@ -4,8 +4,6 @@ The control plane, Muster's scheduler, two replicas of its gateway, Envoy Gatewa
 real. The nodes and the model servers are mocks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import collections
 import contextlib

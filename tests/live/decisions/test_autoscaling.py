@@ -1,7 +1,5 @@
 """What autoscalers see of a gang that waits for nodes."""
 
-from __future__ import annotations
-
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict

@@ -1,7 +1,5 @@
 """On a real control plane, a team's memory requests do not keep another team out of its quota."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Iterator

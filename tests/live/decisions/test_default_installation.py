@@ -1,7 +1,5 @@
 """The chart without any values keeps its promises on a real control plane, with two nodes of eight GPUs."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 

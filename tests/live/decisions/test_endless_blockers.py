@@ -1,7 +1,5 @@
 """Jobs that wait behind Deployments, with the real controllers, a device plugin and default settings."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 
 import pytest

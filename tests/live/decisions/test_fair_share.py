@@ -1,7 +1,5 @@
 """Tenant objects on a real control plane."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from scheduler.common.apiserver.json_objects import JsonDict

@@ -1,7 +1,5 @@
 """Gangs on a GPU pool that the real Karpenter scales from zero and consolidates."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 
 import pytest

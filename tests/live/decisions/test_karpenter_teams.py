@@ -1,7 +1,5 @@
 """Tenants on GPU pools of the real Karpenter: pools that grow, reach their limit or are fixed, and nodes that die."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Iterator

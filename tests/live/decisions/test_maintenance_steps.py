@@ -1,7 +1,5 @@
 """The manual's steps for upgrading all nodes of a busy cluster, and for restoring pods from a backup."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 

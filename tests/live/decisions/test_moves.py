@@ -1,7 +1,5 @@
 """Gangs that move so that another fits: real Jobs, whose controller makes the pods anew, on a real control plane."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 

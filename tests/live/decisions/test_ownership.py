@@ -3,8 +3,6 @@
 Measured, not hoped: docs/reference/gpu-nodes.md has what these tests show.
 """
 
-from __future__ import annotations
-
 import asyncio
 import collections
 import json

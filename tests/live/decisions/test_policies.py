@@ -1,7 +1,5 @@
 """A scoring policy is changed, mistyped and mended with kubectl while gangs start, across a leader change."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

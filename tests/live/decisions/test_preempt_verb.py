@@ -1,7 +1,5 @@
 """kube-scheduler's own preemption beside Muster: it may have a whole gang or none of it, and makes room for gangs too."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Iterator
 

@@ -1,7 +1,5 @@
 """A maintenance window on a full rack, as an administrator opens it with kubectl."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

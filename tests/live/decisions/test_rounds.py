@@ -1,7 +1,5 @@
 """Two gangs that each fit alone but not together, again and again, under the eyes of a witness."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

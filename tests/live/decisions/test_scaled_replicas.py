@@ -1,7 +1,5 @@
 """KEDA asks `muster-gateway scaler`, and a HorizontalPodAutoscaler gets no more replicas than can start whole."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Iterator
 

@@ -1,7 +1,5 @@
 """docs/guides/shared-model.md in the cluster of shared_models.py. The tests are steps of one story, and share its state."""
 
-from __future__ import annotations
-
 import asyncio
 import collections
 import contextlib

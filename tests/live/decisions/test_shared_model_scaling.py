@@ -1,7 +1,5 @@
 """KEDA scales the model of docs/guides/shared-model.md, with the guide's ScaledObject and the router's real concurrency."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator

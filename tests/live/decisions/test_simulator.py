@@ -5,8 +5,6 @@ of pods that were gone gave their devices back, and when a timer had the queue s
 gangs started, who waited or was refused and why: that has to come out, word for word.
 """
 
-from __future__ import annotations
-
 import random
 import subprocess
 import sys

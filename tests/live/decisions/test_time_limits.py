@@ -1,7 +1,5 @@
 """A hard time limit with the real controllers of Kueue, JobSet and Job, in a cluster that has a Tenant of another team."""
 
-from __future__ import annotations
-
 from scheduler.common.apiserver import paths
 from scheduler.core.model import names
 from tests.live import teams, work

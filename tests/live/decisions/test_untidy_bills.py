@@ -3,8 +3,6 @@
 The cluster is that of shared_models.py. The test takes the kubelet's part, so that pods take time to load and to end.
 """
 
-from __future__ import annotations
-
 import asyncio
 import collections
 import contextlib

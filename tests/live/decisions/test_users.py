@@ -1,7 +1,5 @@
 """A user who has only the role `edit` of one namespace cannot get around the administrator's settings."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Iterator
 from dataclasses import replace

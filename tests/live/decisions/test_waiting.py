@@ -1,7 +1,5 @@
 """What has no room is given the reason, and starts by itself; strangers are kept off the devices that Muster owns."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import functools

@@ -4,8 +4,6 @@ Envoy, Prometheus, KEDA's operator, the control plane and Muster are real. The p
 the model server are mocks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import dataclasses

@@ -1,7 +1,5 @@
 """The witness sees what it is there to see."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """What happens before, while and after the scheduler is killed."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any
@@ -16,7 +14,7 @@ from tests.support import live
 from tests.testbed.controllers import kueue, manifests
 
 FORCE = ("--preempt", "execute")
-Step = Callable[[teams.Team], Awaitable[Any]]
+type Step = Callable[[teams.Team], Awaitable[Any]]
 kept: dict[str, dict[str, str]] = {}
 """UIDs of the pods that ran, by team."""
 

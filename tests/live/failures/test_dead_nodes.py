@@ -4,8 +4,6 @@ Each job has a rack of five nodes, once on the device plugin and once with DRA c
 Kubernetes taints only one node of a zone in ten seconds. All jobs lose a node at once, so that they share one wait.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import defaultdict

@@ -4,8 +4,6 @@ Every rule has to strike. When the faults end, everything settles within the tim
 witness beside it sees at no instant half a gang that can't become whole, or a device given out twice.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -3,8 +3,6 @@
 Each scene has one kill here. tests/controller/writer/test_killed.py tries the other fault points on the embedded API server.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 

@@ -4,8 +4,6 @@ Each test ends with Muster's own account, in which nothing may be left, and with
 fleet: whatever leaked, in the API or in Muster's memory, would keep it waiting.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

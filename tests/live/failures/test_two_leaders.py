@@ -4,8 +4,6 @@ Its Lease expires as it does in earnest. What it had sent when it was stopped re
 one has finished, undone and placed all that there is.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Checks that a gang runs in one rack."""
 
-from __future__ import annotations
-
 from scheduler.common.apiserver.json_objects import JsonDict
 from tests.live import teams
 

@@ -3,8 +3,6 @@
 After each, Muster is the same process, is ready, has given nothing away, and a good gang runs beside the bad one.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import ssl

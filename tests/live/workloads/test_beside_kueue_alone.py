@@ -4,8 +4,6 @@ Both get the same drawn jobs at the same time, each in a namespace with its own 
 a job succeeds once all its pods have run together for its run time, and continues from there after an eviction.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -1,7 +1,5 @@
 """Gangs on real kubelets beside what real clusters have: restarts, volumes, other drivers, other checks, drains."""
 
-from __future__ import annotations
-
 import json
 import uuid
 from typing import Any

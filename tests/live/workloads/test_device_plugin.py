@@ -1,7 +1,5 @@
 """Gangs on simulated nodes of a device plugin, with the real kube-scheduler, Job controller and Kueue, and no DeviceClass."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 

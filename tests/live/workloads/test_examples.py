@@ -1,7 +1,5 @@
 """The examples of the manual, with claims on Muster's driver: each runs as one gang where the text says."""
 
-from __future__ import annotations
-
 import pytest
 
 from scheduler.core.model import names

@@ -1,7 +1,5 @@
 """Manifests that say nvidia.com/gpu, on tainted nodes whose GPUs are only in ResourceSlices, with the real Kueue."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import AsyncIterator, Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Kueue's real controller asks Muster's check: pods come to kept devices, wait with a reason, or never come."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

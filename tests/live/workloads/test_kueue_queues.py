@@ -1,7 +1,5 @@
 """The real Kueue's queues on a device plugin: an empty pool, the order of Workloads, and an outage of Muster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Kueue's own topology-aware scheduling beside Muster: what it assigns is kept to, rank by rank, on exact devices."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from scheduler.inputs.objects.kueue import read_workload

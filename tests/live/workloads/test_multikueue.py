@@ -1,7 +1,5 @@
 """Follows docs/guides/multikueue.md with the real Kueue on three control planes. Each worker has two nodes."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """The real Kueue replaces a lost node in a topology assignment, and the job's other pods keep running."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

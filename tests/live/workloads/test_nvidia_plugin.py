@@ -1,7 +1,5 @@
 """Gangs on real kubelets whose GPUs come from NVIDIA's device plugin, and whose labels from GPU Feature Discovery."""
 
-from __future__ import annotations
-
 import json
 
 from scheduler.common.apiserver.json_objects import JsonDict
@@ -13,7 +11,7 @@ from tests.testbed.parts.nvidia_plugin import NvidiaPlugin
 
 GPU, SMALL, LARGE = "nvidia.com/gpu", "nvidia.com/mig-1g.10gb", "nvidia.com/mig-3g.40gb"
 
-NvidiaSite = tuple[sites.Site, dict[str, NvidiaPlugin]]
+type NvidiaSite = tuple[sites.Site, dict[str, NvidiaPlugin]]
 
 
 def gang(name: str, *limits: dict[str, int]) -> list[JsonDict]:

@@ -1,7 +1,5 @@
 """The real MPI operator, training operator, Trainer and KubeRay with their default settings, beside a device plugin."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any

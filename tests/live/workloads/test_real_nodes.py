@@ -1,7 +1,5 @@
 """A gang on real kubelets and real containers: devices and token go round in the order of the plan."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -3,8 +3,6 @@
 The manifests say nvidia.com/gpu and have no toleration, and the nodes have the taint that clouds give them.
 """
 
-from __future__ import annotations
-
 import collections
 from collections.abc import AsyncIterator, Iterator
 

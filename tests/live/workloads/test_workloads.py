@@ -1,7 +1,5 @@
 """Each kind of workload, applied as a user does, lands as a gang on exact devices."""
 
-from __future__ import annotations
-
 import pytest
 
 from scheduler.core.model import levels, names

@@ -1,7 +1,5 @@
 """The project's extras, and uv to install them."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tomllib

@@ -1,7 +1,5 @@
 """Pods as other projects' controllers make them run on exact devices, with the manual's settings."""
 
-from __future__ import annotations
-
 import copy
 from pathlib import Path
 from typing import Any

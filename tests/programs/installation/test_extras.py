@@ -1,7 +1,5 @@
 """Each extra installs beside the packages that its users have."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """What deploy/images.sh asks of an engine; a stand-in writes it down."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

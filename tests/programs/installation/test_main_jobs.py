@@ -4,8 +4,6 @@ The programs run there as they do in a cluster. The driver publishes the GPUs of
 them, the plugin lists it, the simulator replays a trace, and the gateway's program answers a gateway.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

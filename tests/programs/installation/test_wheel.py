@@ -1,7 +1,5 @@
 """The package as it is built: what it brings, and what its commands say where an extra is missing."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tarfile

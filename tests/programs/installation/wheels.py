@@ -1,7 +1,5 @@
 """Runs uv on the project."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

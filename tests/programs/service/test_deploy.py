@@ -1,7 +1,5 @@
 """The scheduler's manifests: that they agree with its settings and with each other, and that real servers take them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator

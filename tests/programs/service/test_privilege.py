@@ -3,8 +3,6 @@
 The API server itself tells, in its audit log, what the account asked and whether that was allowed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
@@ -63,7 +61,7 @@ SPECS = {
 SYNTHETIC = "resourceclaims/binding"
 """No request: the server asks for this right when an allocation is written. See the last test."""
 
-Right = tuple[str, str, str]
+type Right = tuple[str, str, str]
 """Group, resource, verb."""
 
 ORPHANS = ("muster.dev", "priorityoverrides", "delete")

@@ -1,7 +1,5 @@
 """Quotas of tenants from one document: read alike by replays and by the live scheduler, and followed while it runs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

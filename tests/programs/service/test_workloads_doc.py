@@ -1,7 +1,5 @@
 """The pages about workloads and installation: examples are parts of files that are run, names exist, and commands work."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

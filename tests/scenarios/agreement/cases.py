@@ -11,7 +11,7 @@ from scheduler.core.model import names
 from scheduler.inputs.workloads.operators import jobsets, leader_worker_sets
 from tests.support import live
 
-Item = dict[str, Any]
+type Item = dict[str, Any]
 
 NODES = 4
 HOST, RACK, POOL = "kubernetes.io/hostname", "muster.dev/rack", "example.com/pool"

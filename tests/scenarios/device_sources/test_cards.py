@@ -29,7 +29,7 @@ from tests.support.mock_clusters import Gang, MockCluster
 
 pytestmark = pytest.mark.regression
 
-Play = Callable[[MockCluster], Awaitable[None]]
+type Play = Callable[[MockCluster], Awaitable[None]]
 U280, GPU = "Alveo-U280", "gpu.muster.dev"
 MI300X, MI325X = ["MI300X"] * 8, ["MI325X"] * 8
 NUMA = "resource.kubernetes.io/numaNode"

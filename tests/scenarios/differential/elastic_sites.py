@@ -19,7 +19,7 @@ from tests.support import clocks, live, mock_clusters
 STEP_S, IDLE_S = 10, 300
 TEAMS = "a", "b", "c"
 
-Tenants = dict[str, mock_clusters.Item]
+type Tenants = dict[str, mock_clusters.Item]
 
 
 def quota(nominal: int, parent: str = "", **limits: int) -> mock_clusters.Item:

@@ -15,7 +15,7 @@ from tests.support.mock_clusters import Gang
 from tests.support.owner_objects import JOBSETS, create_and_wait
 from tools.demo import jobset
 
-Live = Callable[[Callable[[mock_clusters.MockCluster], Awaitable[None]]], None]
+type Live = Callable[[Callable[[mock_clusters.MockCluster], Awaitable[None]]], None]
 
 
 @pytest.fixture

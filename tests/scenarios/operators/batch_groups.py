@@ -12,7 +12,7 @@ from tests.support import bodies, custom_resources, invariants, live, mock_clust
 VOLCANO, KAI, SIGS = volcano.KIND, kai.KIND, coscheduling.KIND
 VERSIONS = {kind: operators.registry().kinds[kind].api_version for kind in (VOLCANO, KAI, koordinator.KIND, SIGS)}
 STORAGE = {kind: f"podgroups.{version.partition('/')[0]}" for kind, version in VERSIONS.items()}
-Play = Callable[[Callable[[mock_clusters.MockCluster], Awaitable[None]], int], None]
+type Play = Callable[[Callable[[mock_clusters.MockCluster], Awaitable[None]], int], None]
 PARTITION = "volcano.sh/partition-id"
 
 

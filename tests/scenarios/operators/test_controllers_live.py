@@ -1,7 +1,5 @@
 """Gangs as the real controllers make them: JobSet, Job, LeaderWorkerSet, and Kueue's Workloads for each of them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass

@@ -15,8 +15,8 @@ from tests.support import clocks, episodes, invariants, mock_clusters, scenarios
 from tests.support.live import template
 from tests.support.mock_clusters import Gang
 
-Play = Callable[[mock_clusters.MockCluster], Awaitable[None]]
-Live = Callable[..., None]
+type Play = Callable[[mock_clusters.MockCluster], Awaitable[None]]
+type Live = Callable[..., None]
 
 HALVES = {"a": (8, 8), "b": (8, 8)}
 

@@ -1,7 +1,5 @@
 """Devices that somebody still has, or can't use, keep nobody from others that are free."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path

@@ -25,8 +25,8 @@ from tests.support.small_core import NAMES, core, gang
 from tests.support.volumes import DISK, claim, disk_class
 from tests.testbed.embedded import controllers
 
-Play = Callable[[mock_clusters.MockCluster], Awaitable[None]]
-Live = Callable[[Play], None]
+type Play = Callable[[mock_clusters.MockCluster], Awaitable[None]]
+type Live = Callable[[Play], None]
 
 ALIKE = {"labelSelector": {"matchLabels": {"gang": "web"}}, "topologyKey": levels.HOSTNAME}
 

@@ -22,7 +22,7 @@ from tests.support.cluster_nodes import Item, change_all, nodes
 from tests.support.statuses import notes
 from tests.support.volumes import volume
 
-Closer = Callable[[live.Cluster, list[str], list[str]], Awaitable[Item]]
+type Closer = Callable[[live.Cluster, list[str], list[str]], Awaitable[Item]]
 """Closes the first nodes and leaves the second open; returns what the spec of a pod has to say for that."""
 
 

@@ -1,7 +1,5 @@
 """A misspelt annotation of a gang is an Event, also where no webhook has seen it and while the gang waits."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from scheduler.common.apiserver import paths

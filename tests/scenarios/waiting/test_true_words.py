@@ -19,7 +19,7 @@ from tests.testbed.embedded import controllers
 
 __all__ = ["lived"]  # fixtures
 
-Play = Callable[[MockCluster], Awaitable[None]]
+type Play = Callable[[MockCluster], Awaitable[None]]
 N0, N1, N2 = (f"sim-b00-r00-n0{number}" for number in range(3))
 OWN = {"labelSelector": {"matchLabels": {"gang": "w"}}}
 SPREAD = OWN | {"maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}

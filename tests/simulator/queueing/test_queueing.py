@@ -19,8 +19,8 @@ from simulator import clock, replay
 from tests.core.placement import fleets
 from tests.simulator import runs
 
-Floats = NDArray[np.float64]
-Service = Callable[[np.random.Generator, int], Floats]
+type Floats = NDArray[np.float64]
+type Service = Callable[[np.random.Generator, int], Floats]
 
 
 def erlang_c(servers: int, load: float) -> float:

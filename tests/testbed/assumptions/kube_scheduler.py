@@ -1,7 +1,5 @@
 """Restarts kube-scheduler with other settings."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.testbed import clusters

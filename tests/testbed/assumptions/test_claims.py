@@ -1,7 +1,5 @@
 """Claims that somebody else than kube-scheduler allocates (testbed.md 6.1-6.4, 6.8; scheduling.md 2)."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 

@@ -4,8 +4,6 @@ What it sends is compared with recorded requests in ``golden/``, keys and types,
 them anew.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

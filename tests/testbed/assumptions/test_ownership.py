@@ -1,7 +1,5 @@
 """Devices that only Muster gives away: a taint keeps kube-scheduler off them, and our allocation needs no toleration."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 

@@ -1,7 +1,5 @@
 """Native pod groups with members that are gated, allocated and pinned by somebody else (KEP-4671)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """What may be changed in a pod, and when (KEP-3838; scheduling.md 2.6)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from scheduler.common.apiserver import errors

@@ -1,7 +1,5 @@
 """What a ResourceSlice may hold, by version (dra.md 2.2; scheduling.md 2.9), and what first fit makes of its order."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator
 from typing import Any

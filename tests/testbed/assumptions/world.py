@@ -1,7 +1,5 @@
 """What the tests of assumptions do to a cluster: pods, claims, allocations, and waits with deadlines."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import datetime

@@ -1,7 +1,5 @@
 """The suite against the embedded server, and those assumptions about claims, pods and slices that it has to fulfil too."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path

@@ -4,8 +4,6 @@ The webhooks come last because the API server refuses every object that they wat
 the service account and the RBAC rules that its project ships, so a right that is missing there is missing here too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import urllib.request
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """JobSet, the controller of sets of Jobs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.testbed.controllers import controller

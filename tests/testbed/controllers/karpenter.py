@@ -1,7 +1,5 @@
 """Karpenter with its kwok provider, which offers instance types of eight GPUs at the same price in three zones."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import urllib.request

@@ -4,8 +4,6 @@ The API server asks the adapter by its Service, so the cluster needs a network o
 that Endpoints may name.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import shutil

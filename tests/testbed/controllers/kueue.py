@@ -1,7 +1,5 @@
 """Kueue: quota for claims through DRA, with a place for Muster's admission check."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import os

@@ -1,7 +1,5 @@
 """LeaderWorkerSet, the controller of replicas that are one leader pod with its workers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.testbed.controllers import controller

@@ -4,8 +4,6 @@ Nothing of theirs is committed here. ``config/default`` is what each project ins
 takes from it all but the parts that only make sense where the controller runs as a pod.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

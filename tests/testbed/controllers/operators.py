@@ -3,8 +3,6 @@
 ``harness/operators/main.go`` says how the program differs from the released ones.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Webhooks by URL, and what of a project's objects is applied, on small objects of the same shape."""
 
-from __future__ import annotations
-
 import base64
 import http.server
 import socket

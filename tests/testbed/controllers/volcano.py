@@ -1,7 +1,5 @@
 """Volcano's scheduler, without its controllers and webhooks: whoever submits a gang creates its PodGroup."""
 
-from __future__ import annotations
-
 import urllib.request
 from collections.abc import Iterable, Mapping
 

@@ -4,8 +4,6 @@ Projects register their webhooks by service, which needs a pod network. The API 
 as it ends with the same path and the certificate is signed by the bundle beside it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import copy

@@ -1,7 +1,5 @@
 """Rules of resource.k8s.io: claims, their status, templates, and the limits of ResourceSlices."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

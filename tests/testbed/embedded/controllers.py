@@ -3,8 +3,6 @@
 Each is a function of the changed object; `Controllers` feeds them all changes of the store, in order.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

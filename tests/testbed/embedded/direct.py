@@ -3,8 +3,6 @@
 `Session` takes the place of aiohttp's in the API client. Bodies are still bytes, so the two sides share no objects.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass

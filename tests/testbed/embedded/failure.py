@@ -1,14 +1,12 @@
 """What the API server refuses, in its own words: a `Status` object with code, reason and causes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 
 from tests.testbed.embedded.kinds import Kind
 
 MODIFIED = "the object has been modified; please apply your changes to the latest version and try again"
-Cause = tuple[str, str, str]  # field, reason (FieldValueInvalid, ...), message
+type Cause = tuple[str, str, str]  # field, reason (FieldValueInvalid, ...), message
 
 
 class Failure(Exception):

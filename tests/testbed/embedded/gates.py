@@ -1,7 +1,5 @@
 """Fields of features that are off in a version: the server drops them without a word."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.testbed.embedded.kinds import Kind

@@ -1,12 +1,10 @@
 """The kinds that the embedded server knows by itself; a CustomResourceDefinition adds more."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-Keys = tuple[str, ...]
+type Keys = tuple[str, ...]
 STATUS = frozenset({"status"})
 DEFINITIONS = "customresourcedefinitions.apiextensions.k8s.io"
 """The storage whose changes alter which kinds are served."""

@@ -1,7 +1,5 @@
 """Create, replace, patch, apply and delete: what each verb does to the store. No call here waits."""
 
-from __future__ import annotations
-
 import random
 import time
 import uuid

@@ -4,8 +4,6 @@ A path is a tuple of steps in the wire's own form: ``f:name`` for a field, ``k:{
 by keys, ``v:...`` for an item of a set. Lists of other kinds are owned as a whole.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 
@@ -15,8 +13,8 @@ from tests.testbed.embedded import failure
 from tests.testbed.embedded.kinds import Keys, Kind
 from tests.testbed.embedded.requests import copies
 
-Path = tuple[str, ...]
-Fields = set[Path]
+type Path = tuple[str, ...]
+type Fields = set[Path]
 NAMED = {  # the last field of a path -> keys
     "conditions": ("type",),
     "containers": ("name",),

@@ -1,7 +1,5 @@
 """Lists, whole or page by page; all pages of a list are of one version."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 from collections.abc import Mapping

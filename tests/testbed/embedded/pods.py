@@ -1,7 +1,5 @@
 """Pods: their defaults, what an update may change, binding."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.testbed.embedded import failure

@@ -1,7 +1,5 @@
 """An API server in this process, with HTTP at a free port of 127.0.0.1. `direct` reaches it without a socket."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

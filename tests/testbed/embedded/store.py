@@ -3,14 +3,12 @@
 Stored objects are never changed in place: a write puts a new one there, so that the log can keep the old.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 
 from scheduler.common.apiserver.json_objects import JsonDict
 
-Key = tuple[str, str]  # namespace ("" where there is none) and name
+type Key = tuple[str, str]  # namespace ("" where there is none) and name
 FIRST = 1000  # older versions are forgotten from the beginning, as on a server that has been compacted
 
 

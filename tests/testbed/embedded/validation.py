@@ -1,7 +1,5 @@
 """What a new object or a change must satisfy, for every kind."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

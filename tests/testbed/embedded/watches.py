@@ -1,7 +1,5 @@
 """A watch: the changes of a collection, one line of JSON each, until its time is over or its kind is not served any more."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Mapping
@@ -13,7 +11,7 @@ from tests.testbed.embedded.requests import selectors
 from tests.testbed.embedded.requests.paths import Target
 from tests.testbed.embedded.store import Change, Gone, Store
 
-Event = dict[str, Any]
+type Event = dict[str, Any]
 BOOKMARK_S = 60.0  # as kube-apiserver; and one more two seconds before the end
 LAST_S = 2.0
 

@@ -1,7 +1,5 @@
 """A small API server behind a fault proxy: ConfigMaps only, with versions, watches and bookmarks."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """SIGKILL, and SIGSTOP for a while, at a moment that a test chooses."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

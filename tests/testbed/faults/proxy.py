@@ -4,8 +4,6 @@ It runs in a thread of the test's process, with an event loop of its own, so tha
 Programs use it through a kubeconfig that differs from theirs in the server and its CA only: their credentials pass through.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

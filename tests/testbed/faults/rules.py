@@ -6,8 +6,6 @@
 True
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -136,7 +134,7 @@ class SkipBookmarks:
     """Let no bookmark of a watch through."""
 
 
-Fault = Delay | Hold | Answer | Reset | Cut | Stall | Expire | SkipBookmarks
+type Fault = Delay | Hold | Answer | Reset | Cut | Stall | Expire | SkipBookmarks
 ON_WATCHES = (Cut, Stall, Expire, SkipBookmarks)
 REASONS = {
     403: "Forbidden",

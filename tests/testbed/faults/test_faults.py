@@ -1,7 +1,5 @@
 """Each fault strikes, and our client gets over it."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

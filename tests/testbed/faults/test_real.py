@@ -1,7 +1,5 @@
 """The proxy in front of kube-apiserver, with our client."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from pathlib import Path

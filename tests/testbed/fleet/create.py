@@ -19,7 +19,7 @@ CREATE_S, READY_S, DELETE_S = 180.0, 240.0, 180.0
 STEP_S = 0.5
 """Between two calls of `progress`."""
 
-Progress = Callable[[str, int, int], None]
+type Progress = Callable[[str, int, int], None]
 """Hears what is being done, how much of it is done, and how much there is."""
 
 

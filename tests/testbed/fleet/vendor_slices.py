@@ -19,7 +19,7 @@ CLASSES = "/apis/resource.k8s.io/v1/deviceclasses"
 PRODUCTS = {model.name: product for product, model in gpu_models.PRODUCTS.items()}
 NVIDIA_VERSIONS = {"driverVersion": "580.65.6", "cudaDriverVersion": "13.0.0"}
 
-Json = dict[str, Any]
+type Json = dict[str, Any]
 
 
 def device(name: str, attributes: Mapping[str, str | int | bool], **capacity: str) -> Json:

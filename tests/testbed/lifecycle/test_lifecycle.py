@@ -1,7 +1,5 @@
 """A testbed comes and goes and leaves nothing, also when it is killed."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

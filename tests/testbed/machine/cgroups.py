@@ -1,7 +1,5 @@
 """The cgroup of a real node, in each hierarchy that the machine has (v1, hybrid or v2)."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

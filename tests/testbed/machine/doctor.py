@@ -1,7 +1,5 @@
 """What this machine lacks for a testbed, and the remedy for each."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

@@ -4,8 +4,6 @@ In the machine's network nothing answers at the Service address that every pod i
 the same addresses. Nothing outside can be reached from here. The network ends with the last process in it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

@@ -1,7 +1,5 @@
 """Find free ports on this machine, and see whether a program has taken one."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

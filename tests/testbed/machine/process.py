@@ -5,8 +5,6 @@ killed leaves none behind. Programs that make daemons of their own (containerd's
 namespace, where the end of the first process ends all.
 """
 
-from __future__ import annotations
-
 import collections
 import contextlib
 import ctypes

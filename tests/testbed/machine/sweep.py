@@ -4,8 +4,6 @@ Processes and mounts end by themselves (see `process` and `node`); cgroups and t
 a process group of its own, so that Ctrl-C and the kill of the parent's group do not reach it.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -3,8 +3,6 @@
 In a network of its own the API server answers at its Service address too, where pods look for it.
 """
 
-from __future__ import annotations
-
 import secrets
 import ssl
 import urllib.error

@@ -3,8 +3,6 @@
 The few messages of the protocol (``k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1``) are encoded by hand.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Iterator, Mapping

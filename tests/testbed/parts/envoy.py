@@ -1,7 +1,5 @@
 """An Envoy proxy with a given configuration, from the wheel that carries its binary."""
 
-from __future__ import annotations
-
 import urllib.error
 import urllib.request
 from collections.abc import Mapping

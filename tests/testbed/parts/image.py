@@ -1,7 +1,5 @@
 """The two images of the testbed as one file that containerd imports: the test program, and the same as pause container."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

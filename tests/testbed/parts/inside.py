@@ -5,8 +5,6 @@ reason, the kernel ends every process of the node and drops every mount: nothing
 containerd and the kubelet are started again when they die, as systemd would do.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """The file by which clients find the API server and say who they are."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import yaml

@@ -3,8 +3,6 @@
 Its stages are read from kwok's own module when it starts, and put into one file of the cluster's folder.
 """
 
-from __future__ import annotations
-
 import http
 import http.client
 from collections.abc import Collection

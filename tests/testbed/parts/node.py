@@ -4,8 +4,6 @@ The PID and mount namespaces make the node one thing: when its first process is 
 with it. The network is the cluster's: the machine's, or one of its own.
 """
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

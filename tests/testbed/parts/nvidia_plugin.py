@@ -1,7 +1,5 @@
 """NVIDIA's own device plugin and GPU Feature Discovery on a real node, above the mock of NVML."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

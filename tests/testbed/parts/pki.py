@@ -1,7 +1,5 @@
 """One certificate authority for each cluster, and the certificates that it signs for servers on 127.0.0.1 and for clients."""
 
-from __future__ import annotations
-
 import datetime
 import ipaddress
 from dataclasses import dataclass

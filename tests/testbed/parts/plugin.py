@@ -3,8 +3,6 @@
 For tests of the testbed itself; the driver is another matter.
 """
 
-from __future__ import annotations
-
 import json
 from concurrent import futures
 from pathlib import Path

@@ -4,8 +4,6 @@ Built from its module without the web interface and with the Kubernetes discover
 three quarters of what it would compile.
 """
 
-from __future__ import annotations
-
 import json
 import urllib.parse
 import urllib.request

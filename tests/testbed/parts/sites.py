@@ -1,7 +1,5 @@
 """Where the programs of a cluster live on this machine."""
 
-from __future__ import annotations
-
 import dataclasses
 from pathlib import Path
 

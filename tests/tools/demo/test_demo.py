@@ -28,7 +28,7 @@ NUMA = "resource.kubernetes.io/numaNode"
 COMPARED = {2: ["tuner"], 3: ["reader"], 4: ["chat-1", "chat-2"]}
 """The pods of each step that has a comparison."""
 
-Item = dict[str, Any]
+type Item = dict[str, Any]
 
 
 @dataclass(frozen=True)

@@ -27,7 +27,7 @@ from scheduler.controller.lifecycle.actions import Step
 from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 
-Detector = Callable[[Context, TrackedGang, float], Step[None]]
+type Detector = Callable[[Context, TrackedGang, float], Step[None]]
 
 
 def load() -> tuple[Detector, ...]:

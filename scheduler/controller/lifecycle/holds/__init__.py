@@ -23,7 +23,7 @@ from scheduler.inputs.workloads import holds, operators
 from scheduler.inputs.workloads.holds import Verdict
 from scheduler.inputs.workloads.observed_gangs import ObservedGang
 
-Hold = Callable[[Context, TrackedGang, ObservedGang, float], Verdict | None]
+type Hold = Callable[[Context, TrackedGang, ObservedGang, float], Verdict | None]
 
 
 def hold_until_devices_are_distinct(

@@ -13,7 +13,7 @@ from scheduler.inputs.node_rules import served_pools
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import identities, services, well_known
 
-Change = tuple[pods.Pod, dict[str, str | None]]
+type Change = tuple[pods.Pod, dict[str, str | None]]
 """A pod, and the annotations to write on it. None removes one."""
 
 KEYS = (well_known.DELETION_COST, names.ADDED_DELETION_COST)

@@ -21,7 +21,7 @@ from scheduler.inputs.workloads import (
     roles,
 )
 
-Holds = Callable[[observed_gangs.Member, requests.PodRequest | None], bool]
+type Holds = Callable[[observed_gangs.Member, requests.PodRequest | None], bool]
 """A predicate for whether a member has all its devices. If the request is None, the pod's own request applies."""
 
 

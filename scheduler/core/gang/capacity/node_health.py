@@ -12,7 +12,7 @@ Outage = Literal["cordoned", "failed"]
 
 ONLY_CORDONED = frozenset[Outage]({"cordoned"})
 
-Gpu = tuple[str, int]
+type Gpu = tuple[str, int]
 """The name of a node, and the index of a GPU on it."""
 
 

@@ -15,10 +15,10 @@ from scheduler.core.placement import placements, searches
 from scheduler.core.placement.evictions import preemption, victim_search
 from scheduler.core.snapshot import node_masks, snapshots
 
-RequestAfterEvictions = Callable[[Collection[str]], gangs.Gang]
+type RequestAfterEvictions = Callable[[Collection[str]], gangs.Gang]
 """A callback that returns the waiting gang with the node constraints it would have if the named gangs were gone."""
 
-Victims = Sequence[victim_search.CandidateVictim]
+type Victims = Sequence[victim_search.CandidateVictim]
 
 
 def may_be_excluded_by_other_gangs(gang: gangs.Gang) -> bool:

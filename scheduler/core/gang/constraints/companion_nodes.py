@@ -24,7 +24,7 @@ MAX_SEARCH_STEPS = 256
 NODES_TRIED_PER_DOMAIN = 3
 """How many nodes are tried among those that no rule distinguishes."""
 
-Pods = tuple[tuple[str, int], ...]
+type Pods = tuple[tuple[str, int], ...]
 """Role and node of each pod."""
 
 

@@ -11,7 +11,7 @@ from scheduler.core.model import gangs, node_constraints, topology_spread
 from scheduler.core.placement import placements
 from scheduler.core.snapshot import node_masks, topologies, trees
 
-LevelCounter = topology_spread.SpreadCounter[int]
+type LevelCounter = topology_spread.SpreadCounter[int]
 """A spread counter whose domains are vertex indexes of the topology tree, in ascending order."""
 
 

@@ -18,7 +18,7 @@ from scheduler.core.placement.feasibility import node_capacity
 from scheduler.core.placement.packing import role_choice
 from scheduler.core.snapshot import shapes, snapshots, subsets
 
-NodeByRank = Mapping[int, int]
+type NodeByRank = Mapping[int, int]
 """The node of each missing pod, by its rank."""
 
 MAX_DISTRIBUTIONS = 4

@@ -12,7 +12,7 @@ from scheduler.core.snapshot import bulk, snapshots
 MAX_PODS_PLACED_SINGLY = 15
 """The maximum number of pods that are placed one by one. Each costs a search for all the remaining pods."""
 
-Fill = Callable[
+type Fill = Callable[
     [snapshots.Snapshot, gangs.Gang, Mapping[int, snapshots.Grant], Mapping[int, int]],
     placements.Placement | reasons.Rejection,
 ]

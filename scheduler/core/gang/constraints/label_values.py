@@ -22,10 +22,10 @@ MAX_ENGINE_CALLS = 64
 
 RULE_KINDS_IN_CHECK_ORDER = ("together", "segments", "apart", "even")
 
-Answer = placements.Placement | reasons.Rejection
-PlaceFunction = Callable[[searches.PlacementSearch, gangs.Gang], Answer]
+type Answer = placements.Placement | reasons.Rejection
+type PlaceFunction = Callable[[searches.PlacementSearch, gangs.Gang], Answer]
 
-Pods = Sequence[tuple[str, int]]
+type Pods = Sequence[tuple[str, int]]
 """Role and node of each pod."""
 
 

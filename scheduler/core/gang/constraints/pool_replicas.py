@@ -26,8 +26,8 @@ from scheduler.core.placement import localities, placements, searches
 from scheduler.core.placement.feasibility import node_capacity
 from scheduler.core.snapshot import snapshots, topologies, trees
 
-Ints = NDArray[np.int64]
-Placer = Callable[[gangs.Gang], placements.Placement | reasons.Rejection]
+type Ints = NDArray[np.int64]
+type Placer = Callable[[gangs.Gang], placements.Placement | reasons.Rejection]
 
 MIN_DOMAINS_PER_STAGE = 3
 """A domain should get at most 1/`MIN_DOMAINS_PER_STAGE` of a stage's replicas."""

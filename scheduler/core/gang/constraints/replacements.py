@@ -28,7 +28,7 @@ from scheduler.core.placement.feasibility import domain_capacity
 from scheduler.core.placement.packing import assigned_domains, role_choice
 from scheduler.core.snapshot import snapshots, topologies, trees
 
-RunningGrants = Mapping[int, snapshots.Grant]
+type RunningGrants = Mapping[int, snapshots.Grant]
 """The grants of a gang's pods that keep running, by rank."""
 
 NO_CHOICES: Mapping[int, int] = MappingProxyType({})

@@ -23,9 +23,9 @@ from scheduler.core.snapshot import node_masks, snapshots, topologies
 MAX_SCORE_TIERS = 8
 """The maximum number of score tiers that nodes are divided into. Each tier can cost a placement search."""
 
-Names = frozenset[str]
+type Names = frozenset[str]
 
-RequestAndPlacement = tuple[gangs.Gang, placements.Placement]
+type RequestAndPlacement = tuple[gangs.Gang, placements.Placement]
 """A gang whose satisfied preferences have been turned into hard constraints, and its placement."""
 
 

@@ -15,9 +15,9 @@ from numpy.typing import NDArray
 from scheduler.core.gang.constraints import domain_counts
 from scheduler.core.snapshot import trees
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
-Spread = tuple[int, domain_counts.LevelCounter]
+type Spread = tuple[int, domain_counts.LevelCounter]
 """A level index and the pod counter of a spread constraint at that level."""
 
 MAX_MINIMUM_COMBINATIONS = 256

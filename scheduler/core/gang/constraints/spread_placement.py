@@ -19,7 +19,7 @@ from scheduler.core.placement.feasibility import domain_capacity, refusals
 from scheduler.core.placement.packing import exact_packs, role_choice, several_roles
 from scheduler.core.snapshot import bulk, node_masks, topologies, trees
 
-RulesWithCounts = Sequence[tuple[gangs.Balance, int, domain_counts.LevelCounter]]
+type RulesWithCounts = Sequence[tuple[gangs.Balance, int, domain_counts.LevelCounter]]
 """Constraints, each with the index of its level and its counter."""
 
 

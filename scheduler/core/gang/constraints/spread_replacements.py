@@ -11,7 +11,9 @@ from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import placements, searches
 from scheduler.core.snapshot import bulk, snapshots, topologies
 
-Fill = Callable[[snapshots.Snapshot, gangs.Gang, replacements.RunningGrants, Mapping[int, int]], label_values.Answer]
+type Fill = Callable[
+    [snapshots.Snapshot, gangs.Gang, replacements.RunningGrants, Mapping[int, int]], label_values.Answer
+]
 """A callback that places a gang's missing pods, given the grants and chosen request alternatives of its other pods."""
 
 MAX_MOVED_PODS = 16

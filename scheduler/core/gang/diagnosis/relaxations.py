@@ -17,7 +17,7 @@ from scheduler.core.placement import alternatives
 from scheduler.core.placement.feasibility import refusals, unsuited_nodes
 from scheduler.core.snapshot import node_masks
 
-Relaxation = Callable[[gangs.Gang], gangs.Gang]
+type Relaxation = Callable[[gangs.Gang], gangs.Gang]
 """Returns a gang without the constraints of one source."""
 
 

@@ -13,7 +13,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-Key = tuple[int, str]
+type Key = tuple[int, str]
 """A gang's submission number, and its tenant for a reservation of quota or "" for one of nodes."""
 
 

@@ -13,13 +13,13 @@ from numpy.typing import NDArray
 from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.model import gangs
 
-Floats = NDArray[np.float64]
-Ints = NDArray[np.int64]
+type Floats = NDArray[np.float64]
+type Ints = NDArray[np.int64]
 
 LIVE_ROWS_PER_STALE_ROW = 8
 """A table is compacted once it has more than one stale row for every `LIVE_ROWS_PER_STALE_ROW` live rows."""
 
-EstimateKey = tuple[str, str, float, int, bool]
+type EstimateKey = tuple[str, str, float, int, bool]
 """Tenant, template, declared run time, GPU count and whether it has no end, which determine the estimate."""
 
 

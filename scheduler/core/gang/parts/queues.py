@@ -34,7 +34,7 @@ class RequestGroupKey(NamedTuple):
         return self.request, self.tenant, self.borrowing_terms
 
 
-Key = tuple[int, float, int]
+type Key = tuple[int, float, int]
 """A queue position: negated priority, starvation deadline (0 outside mode ``quick``), and submission number.
 
 It decides which reservations exclude a gang. Queue entries and reservations have a property for each part that is read.

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-CoveringBudgets = tuple[tuple[str, int], ...]
+type CoveringBudgets = tuple[tuple[str, int], ...]
 """The disruption budgets that cover a gang, each with the number of the gang's pods that it selects."""
 
 

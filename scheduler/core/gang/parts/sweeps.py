@@ -20,7 +20,7 @@ USUAL_PERCENT = 100
 LEAST_JOBS = 10
 """Fewer jobs of one template are no reason to put others first, however large they are."""
 
-Key = tuple[str, int, str]
+type Key = tuple[str, int, str]
 """A tenant, a priority and a template."""
 
 

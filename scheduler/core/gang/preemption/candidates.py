@@ -19,7 +19,7 @@ from scheduler.core.placement.evictions import victim_search
 from scheduler.core.placement.feasibility import refusals
 from scheduler.core.snapshot import node_masks, snapshots
 
-Eviction = Literal[
+type Eviction = Literal[
     effects.Eviction.PREEMPTED,
     effects.Eviction.RECLAIMED,
     effects.Eviction.FAIR_SHARE,
@@ -28,7 +28,7 @@ Eviction = Literal[
 ]
 
 
-Candidates = list[victim_search.CandidateVictim]
+type Candidates = list[victim_search.CandidateVictim]
 
 
 def generate_candidate_sets(

@@ -17,7 +17,7 @@ from scheduler.core.gang.tenants import quota_cover, quotas
 from scheduler.core.model import gangs
 from scheduler.core.placement.evictions import victim_search
 
-Victims = Sequence[victim_search.CandidateVictim]
+type Victims = Sequence[victim_search.CandidateVictim]
 
 
 @dataclass(eq=False)

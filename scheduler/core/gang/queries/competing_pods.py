@@ -19,7 +19,7 @@ from scheduler.core.model import gangs
 from scheduler.core.placement.feasibility import node_capacity
 from scheduler.core.snapshot import bulk, snapshots
 
-Grants = Sequence[snapshots.Grant]
+type Grants = Sequence[snapshots.Grant]
 
 COMPETITOR_TIMEOUT_S = 300.0
 """How long a gang waits before it reclaims despite competitors. Otherwise one pending pod would void every guarantee."""

@@ -18,10 +18,10 @@ from scheduler.core.model.reasons import Reason
 from scheduler.core.placement.feasibility import node_capacity
 from scheduler.core.snapshot import demands
 
-Counts = NDArray[np.int64]
-Mask = NDArray[np.bool_]
+type Counts = NDArray[np.int64]
+type Mask = NDArray[np.bool_]
 
-Unqueued = Sequence[tuple[gangs.Gang, Reason]]
+type Unqueued = Sequence[tuple[gangs.Gang, Reason]]
 """Gangs that wait outside the queue, and why: those that were rejected, and running ones with pending pods."""
 
 

@@ -21,7 +21,7 @@ SHORT_RUN_S = 86_400.0
 
 KUBELET_CONFIRMED_SIGNALS = (health_signals.UNHEALTHY_GPUS, health_signals.START_FAILED)
 
-Search = Callable[[gangs.Gang], placements.Placement | None]
+type Search = Callable[[gangs.Gang], placements.Placement | None]
 
 
 def place_again_on_healthiest_nodes(

@@ -8,7 +8,9 @@ from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import placements, searches, transactions
 from scheduler.core.snapshot import snapshots
 
-Fill = Callable[[snapshots.Snapshot, gangs.Gang, replacements.RunningGrants], placements.Placement | reasons.Rejection]
+type Fill = Callable[
+    [snapshots.Snapshot, gangs.Gang, replacements.RunningGrants], placements.Placement | reasons.Rejection
+]
 
 MISSING_PODS_S = 30.0
 """How long nodes stay reserved for a gang's missing pods if the gang does not request them again."""

@@ -27,8 +27,8 @@ from scheduler.core.placement import engine, placements
 from scheduler.core.placement.feasibility import node_capacity
 from scheduler.core.snapshot import snapshots
 
-Ints = NDArray[np.int64]
-Mask = NDArray[np.bool_]
+type Ints = NDArray[np.int64]
+type Mask = NDArray[np.bool_]
 
 FREE, RECLAIMABLE, BORROWED, WITHIN_QUOTA = STAGES = range(4)
 

@@ -14,7 +14,7 @@ from scheduler.core.placement import engine, placements, searches
 from scheduler.core.placement.evictions import preemption, victim_search
 from scheduler.core.snapshot import bulk, snapshots
 
-End = tuple[float, Sequence[snapshots.Grant]]
+type End = tuple[float, Sequence[snapshots.Grant]]
 """A running gang's expected end time and its grants."""
 
 MAX_FIT_CHECKS = 200

@@ -18,7 +18,7 @@ from scheduler.core.model import gangs
 from scheduler.core.placement import engine
 from scheduler.core.placement.feasibility import node_capacity
 
-ExpectedEndsByTenant = Callable[[str], list[tuple[float, gangs.Gang]]]
+type ExpectedEndsByTenant = Callable[[str], list[tuple[float, gangs.Gang]]]
 """Returns the running gangs below a node of the tree of tenants, in the order of their expected ends."""
 
 

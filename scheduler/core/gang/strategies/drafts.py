@@ -13,7 +13,7 @@ from scheduler.core.gang.strategies.checks import Objection
 from scheduler.core.gang.strategies.proposals import Proposal
 from scheduler.core.model import gangs, reasons
 
-SearchResult = Proposal | Objection | None
+type SearchResult = Proposal | Objection | None
 """What a search ends with: a checked proposal, why its draft has failed, or None without a draft."""
 
 

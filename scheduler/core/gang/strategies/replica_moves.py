@@ -21,8 +21,8 @@ from scheduler.core.placement.evictions import defragmentation, victim_search
 from scheduler.core.placement.feasibility import node_capacity
 from scheduler.core.snapshot import bulk, snapshots
 
-PlacedGangList = Sequence[gang_allocations.PlacedGang]
-Moves = Sequence[defragmentation.Move]
+type PlacedGangList = Sequence[gang_allocations.PlacedGang]
+type Moves = Sequence[defragmentation.Move]
 
 MAX_SEARCHES_PER_PLAN = 4
 """The maximum number of searches for one plan. Each leaves out a replica for which the last one found no node."""

@@ -24,7 +24,7 @@ from scheduler.core.snapshot import snapshots
 MAX_VICTIM_SEARCHES = 8
 """The maximum number of victim searches for one gang. Each retry excludes the nodes on which the last one failed."""
 
-Candidates = Sequence[victim_search.CandidateVictim]
+type Candidates = Sequence[victim_search.CandidateVictim]
 
 
 @dataclass(eq=False)

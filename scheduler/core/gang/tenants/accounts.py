@@ -9,7 +9,7 @@ from scheduler.core.gang.tenant_specs import ANY
 from scheduler.core.gang.tenants import tenant_trees
 from scheduler.core.gang.tenants.tenant_trees import QUOTA_FILE_PARENT, ROOT
 
-Table = MutableMapping[tuple[str, str], int]
+type Table = MutableMapping[tuple[str, str], int]
 """Milli-GPUs by tenant and GPU model."""
 
 

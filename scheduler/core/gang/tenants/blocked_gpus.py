@@ -42,7 +42,7 @@ class BlockedGpus(NamedTuple):
     node: NodeSize
 
 
-Rule = Callable[[requests.PodRequest], BlockedGpus | None]
+type Rule = Callable[[requests.PodRequest], BlockedGpus | None]
 
 
 def with_blocked_gpu_charges(

@@ -15,7 +15,7 @@ from scheduler.core.model import accelerator_cards, gangs, node_constraints, plu
 from scheduler.core.model.machine_models import gpu_models, gpu_products
 from scheduler.core.snapshot import node_masks, snapshots, topologies
 
-MilliByModel = tuple[tuple[str, int], ...]
+type MilliByModel = tuple[tuple[str, int], ...]
 """Milli-GPUs by GPU model."""
 
 NO_MODEL = "a model with quota"

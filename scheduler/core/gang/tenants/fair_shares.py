@@ -22,10 +22,10 @@ EVICTION_SHARE_RATIO = 1 / 2
 MIN_EVICTION_IMBALANCE = 0.1
 """The least such imbalance, as a part of the nominal quota. Evening out less would gain the tenant under 5 %."""
 
-Position = tuple[float, ...]
+type Position = tuple[float, ...]
 """A gang's position in the queue."""
 
-Rank = tuple[bool, float]
+type Rank = tuple[bool, float]
 """A sort key for sibling tenants: parents with unused nominal quota first, then by ascending share."""
 
 

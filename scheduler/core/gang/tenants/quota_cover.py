@@ -12,7 +12,7 @@ from typing import NamedTuple
 from scheduler.core.gang.tenant_specs import ANY
 from scheduler.core.model import gangs
 
-Amounts = Mapping[str, int]
+type Amounts = Mapping[str, int]
 """Milli-GPUs by GPU model, with their total under `ANY`."""
 
 FIXED, PROTECTED, ORDINARY, YIELDING = range(4)

@@ -46,7 +46,7 @@ FOUR_PER_SOCKET = _two_socket_numa_distances(numa_per_socket=4)
 
 GIB = 1024
 
-Links = Iterable[tuple[int, int, int]]
+type Links = Iterable[tuple[int, int, int]]
 
 
 def build_node_of_model(machine_model: str, name: str) -> nodes.NodeTopology:

@@ -53,7 +53,7 @@ ENGINES = {
 }
 """Maps the capacity names of NVIDIA's driver to the fields of `devices.Engines`."""
 
-Entry = dict[str, Any]
+type Entry = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,9 +17,9 @@ LINK_WEIGHT = 1000
 BLOCK = 4
 """The size of the GPU groups that are ordered by trying all permutations."""
 
-Pairs = tuple[tuple[int, int], ...]
+type Pairs = tuple[tuple[int, int], ...]
 
-Weights = dict[tuple[int, int], int]
+type Weights = dict[tuple[int, int], int]
 """The connection strength of each pair of GPUs, with the lower index first."""
 
 

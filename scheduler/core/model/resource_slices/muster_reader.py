@@ -22,7 +22,7 @@ STANDARD_BUS = f"{fields.STANDARD_DOMAIN}/pciBusID"
 STANDARD_ROOT = f"{fields.STANDARD_DOMAIN}/pcieRoot"
 STANDARD_NUMA = f"{fields.STANDARD_DOMAIN}/numaNode"
 
-NodeAnnotation = Mapping[str, Any]
+type NodeAnnotation = Mapping[str, Any]
 
 
 def build_node_annotation(machine: nodes.NodeTopology) -> dict[str, Any]:

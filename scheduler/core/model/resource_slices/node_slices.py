@@ -41,7 +41,7 @@ EFFECTS = ("NoExecute", "NoSchedule", "None")
 """The effects of device taints, the most severe first."""
 DNS_LABEL = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 
-Part = dict[str, list[dict[str, Any]]]
+type Part = dict[str, list[dict[str, Any]]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,7 +37,7 @@ class DefragmentationPlan:
     cost: int
 
 
-Restriction = Callable[[gangs.Gang, Sequence[Move]], gangs.Gang]
+type Restriction = Callable[[gangs.Gang, Sequence[Move]], gangs.Gang]
 """Returns a moving gang without the nodes that it must avoid, given the moves that are planned before its own."""
 
 

@@ -28,7 +28,7 @@ COST_SCALE = 1 << 30
 It is so large that the violations of a thousand victims only break ties.
 """
 
-Fits = Callable[[snapshots.Snapshot], bool]
+type Fits = Callable[[snapshots.Snapshot], bool]
 
 
 NO_LIMIT = 1 << 30

@@ -12,7 +12,7 @@ from scheduler.core.snapshot import demands, snapshots, topologies
 
 Counts = NDArray[np.int32]
 
-NodeSelection = slice | NDArray[np.int64]
+type NodeSelection = slice | NDArray[np.int64]
 """A selection of node rows, as a slice or an index array."""
 
 UNLIMITED = 1 << 30

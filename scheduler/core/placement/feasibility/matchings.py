@@ -3,7 +3,7 @@
 from collections import deque
 from collections.abc import Sequence
 
-PodAndRequest = tuple[int, int]
+type PodAndRequest = tuple[int, int]
 """The index of a pod and the index of one of its GPU requests."""
 
 

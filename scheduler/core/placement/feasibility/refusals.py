@@ -11,7 +11,7 @@ from scheduler.core.model.causes import Cause
 from scheduler.core.placement.feasibility import domain_capacity, node_capacity, short_resources, unsuited_nodes
 from scheduler.core.snapshot import demands, fleet_caches, node_masks, snapshots, topologies
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 ALL_ROLES = Cause.from_facts("Roles", roles=())
 

@@ -12,7 +12,7 @@ from scheduler.core.model.causes import Cause
 from scheduler.core.placement.feasibility import node_capacity, refusals
 from scheduler.core.snapshot import demands, fleet_caches, snapshots, topologies
 
-Gpus = NDArray[np.uint32]
+type Gpus = NDArray[np.uint32]
 """A mask of GPUs for each node."""
 
 

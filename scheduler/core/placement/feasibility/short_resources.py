@@ -11,7 +11,7 @@ from scheduler.core.model.causes import Cause
 from scheduler.core.placement.feasibility import node_capacity
 from scheduler.core.snapshot import demands, fleet_caches, snapshots, topologies
 
-Limits = Sequence[node_capacity.ResourceLimit]
+type Limits = Sequence[node_capacity.ResourceLimit]
 
 DEVICE_REASONS = (reasons.Reason.GPUS, reasons.Reason.PARTITION, reasons.Reason.SHAPE)
 

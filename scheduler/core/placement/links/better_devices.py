@@ -12,7 +12,7 @@ from scheduler.core.placement.feasibility import node_capacity
 from scheduler.core.placement.links import gang_links, pod_links
 from scheduler.core.snapshot import demands, fleet_caches, snapshots, subsets, topologies
 
-Gain = Literal["nvlink", "sockets", "nics", "bandwidth"]
+type Gain = Literal["nvlink", "sockets", "nics", "bandwidth"]
 
 PATHS: tuple[pod_links.Path, ...] = ("pcie", "mixed", "nvlink")
 """The known paths between GPUs, worst first."""

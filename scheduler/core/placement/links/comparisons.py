@@ -20,8 +20,8 @@ from scheduler.core.placement.packing import role_choice
 from scheduler.core.snapshot import demands, snapshots, topologies
 
 Quality = Literal["best", "worse", "unknown", "single"]
-Kind = Literal["nvlink", "sockets", "nics", "bandwidth", "spread", "rails", "separate-pods"]
-Reason = Literal["taken", "reserved", "outweighed", "running", "request", "unrecorded"]
+type Kind = Literal["nvlink", "sockets", "nics", "bandwidth", "spread", "rails", "separate-pods"]
+type Reason = Literal["taken", "reserved", "outweighed", "running", "request", "unrecorded"]
 
 
 class Shortfall(

@@ -10,7 +10,7 @@ from scheduler.core.placement import placements
 from scheduler.core.placement.links import pod_links
 from scheduler.core.snapshot import fabrics, fleet_caches, snapshots, topologies
 
-Between = Literal["none", "nvlink", "network"]
+type Between = Literal["none", "nvlink", "network"]
 
 
 class LinkedPods(msgspec.Struct, frozen=True, kw_only=True, rename="camel", forbid_unknown_fields=True):

@@ -11,9 +11,9 @@ import msgspec
 from scheduler.core.model import devices, distances, nodes, plugin_resources
 from scheduler.core.snapshot import snapshots
 
-Source = Literal["discovered", "assumed", "unknown"]
-Path = Literal["none", "nvlink", "mixed", "pcie", "unknown"]
-Reach = Literal["switch", "root", "socket", "remote", "unknown"]
+type Source = Literal["discovered", "assumed", "unknown"]
+type Path = Literal["none", "nvlink", "mixed", "pcie", "unknown"]
+type Reach = Literal["switch", "root", "socket", "remote", "unknown"]
 
 REACHES: tuple[Reach, ...] = ("switch", "root", "socket", "remote", "unknown")
 """What two devices share, nearest first: a PCIe switch, a PCIe root, a socket, or nothing."""

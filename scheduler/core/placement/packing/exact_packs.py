@@ -16,10 +16,10 @@ MAX_PODS = 64
 MAX_STEPS = 10_000
 """The maximum number of search steps per gang. The search blocks the control loop."""
 
-Counts = tuple[int, ...]
+type Counts = tuple[int, ...]
 """The number of pods of each role."""
 
-Amounts = tuple[int, ...]
+type Amounts = tuple[int, ...]
 """GPUs, CPU, memory and pod slots."""
 
 GPUS = 0

@@ -17,7 +17,7 @@ from scheduler.core.placement import bandwidths, localities, placements, scoring
 from scheduler.core.placement.packing import packs
 from scheduler.core.snapshot import demands, fleet_caches, snapshots, topologies
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 TERMS = ("bandwidth", "nodes", "domains", "span")
 """Terms of the price, integers in milli-GPU; the policy's weight of the same name multiplies each."""

@@ -12,7 +12,7 @@ from scheduler.core.placement.feasibility import domain_capacity
 from scheduler.core.placement.packing import packs
 from scheduler.core.snapshot import snapshots, trees
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 
 def distribute_pods_like_kueue(

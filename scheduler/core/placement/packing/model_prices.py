@@ -15,7 +15,7 @@ from scheduler.core.placement.packing import gang_prices, packs
 from scheduler.core.placement.pricing import speed_prices
 from scheduler.core.snapshot import demands, rings, topologies
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 TERMS = ("pressure", "mixed", "speed")
 """Terms of the price, integers in milli-GPU."""

@@ -16,9 +16,9 @@ from numpy.typing import NDArray
 from scheduler.core.placement.feasibility import domain_capacity
 from scheduler.core.snapshot import snapshots, topologies, trees
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
-FillStrategy = Literal["fewest", "even", "fullest", "in-order"]
+type FillStrategy = Literal["fewest", "even", "fullest", "in-order"]
 """A strategy for distributing a domain's pods over its children. See `distribute_pods_over_nodes`."""
 
 

@@ -11,7 +11,7 @@ from scheduler.core.placement.feasibility import domain_capacity, node_capacity
 from scheduler.core.placement.packing import assigned_domains, packs, role_choice
 from scheduler.core.snapshot import bulk, snapshots, trees
 
-PlaceOtherRoles = Callable[[searches.PlacementSearch, gangs.Gang], placements.Placement | reasons.Rejection]
+type PlaceOtherRoles = Callable[[searches.PlacementSearch, gangs.Gang], placements.Placement | reasons.Rejection]
 """A function that places a gang without preassigned domains."""
 
 

@@ -15,7 +15,7 @@ from scheduler.core.placement import placements
 
 OVER_HALF = devices.WHOLE_GPU_MILLI // 2 + 1
 
-Place = Callable[[gangs.Gang], placements.Placement | reasons.Rejection]
+type Place = Callable[[gangs.Gang], placements.Placement | reasons.Rejection]
 
 
 def do_pods_share_a_gpu(placement: placements.Placement) -> bool:

@@ -13,7 +13,7 @@ from scheduler.core.model import devices, nodes, requests
 from scheduler.core.placement.pricing import targets
 from scheduler.core.snapshot import fabrics, rings, topologies
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 MAX_PRESSURE_DIFFERENCE = 500
 """The most that size and links add to the pressure of one machine over another, in thousandths.

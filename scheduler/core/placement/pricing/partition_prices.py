@@ -18,7 +18,7 @@ from scheduler.core.placement.feasibility import partitions
 from scheduler.core.placement.pricing import price_tables, targets
 from scheduler.core.snapshot import demands, shapes, topologies
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 
 @lru_cache(maxsize=64)

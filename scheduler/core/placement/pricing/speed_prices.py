@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 from scheduler.core.placement import gpu_speeds
 from scheduler.core.snapshot import fleet_caches, snapshots, topologies
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 UTILIZATION_STEPS = 16
 """The use of a GPU model, and that of the cluster, are each measured in this many steps. Prices go by their sum."""

@@ -9,7 +9,9 @@ from numpy.typing import NDArray
 from scheduler.core.placement.score import feasible, published, tables
 from scheduler.core.snapshot import demands, snapshots
 
-Rule = Callable[[tables.ScoringTables, snapshots.Snapshot, demands.CompiledRequest, NDArray[np.int64]], published.Costs]
+type Rule = Callable[
+    [tables.ScoringTables, snapshots.Snapshot, demands.CompiledRequest, NDArray[np.int64]], published.Costs
+]
 
 INFEASIBLE = np.iinfo(np.int64).max // 2
 """Cost of a node that can't take the pod: above every cost, and far enough from overflow to add to."""

@@ -7,7 +7,7 @@ from numpy.typing import NDArray
 
 from scheduler.core.snapshot import fleet_caches, snapshots, topologies
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 RADIX = 1 << 20
 """More than the GPUs or nodes of any cluster."""

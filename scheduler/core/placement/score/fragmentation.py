@@ -14,7 +14,7 @@ from scheduler.core.model import requests
 from scheduler.core.placement.pricing import targets
 from scheduler.core.snapshot import topologies
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 CHUNK = 1 << 21
 """The maximum number of elements in a temporary array."""

@@ -11,7 +11,7 @@ from scheduler.core.model import requests
 from scheduler.core.placement.score import feasible, published, tables
 from scheduler.core.snapshot import demands, snapshots
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 
 def score_by_least_allocated(

@@ -31,7 +31,7 @@ from scheduler.core.placement.pricing import partition_prices, price_tables
 from scheduler.core.placement.score import feasible, fragmentation, published, tables
 from scheduler.core.snapshot import demands, distance_losses, snapshots
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 MICRO = price_tables.MICRO
 

@@ -11,8 +11,8 @@ from scheduler.core.model import requests
 from scheduler.core.placement.score import feasible, fragmentation, tables
 from scheduler.core.snapshot import demands, snapshots
 
-Ints = NDArray[np.int64]
-Costs = tuple[Ints, NDArray[np.int8]]
+type Ints = NDArray[np.int64]
+type Costs = tuple[Ints, NDArray[np.int8]]
 
 CPU_SCALE = 128_000
 GPU_SCALE = 8_000

@@ -9,7 +9,7 @@ from scheduler.core.placement import bandwidths, localities
 from scheduler.core.placement.feasibility import node_capacity
 from scheduler.core.snapshot import demands, snapshots, topologies
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -10,7 +10,7 @@ from scheduler.core.placement.pricing import partition_prices, price_tables, tar
 from scheduler.core.placement.score import fragmentation, rings
 from scheduler.core.snapshot import topologies
 
-Ints = NDArray[np.int64]
+type Ints = NDArray[np.int64]
 
 SPEED_SCALE = 3.75
 """Scales the term `bandwidth`. Lost speed varies less than bandwidth does, for which stored policies chose the weight."""

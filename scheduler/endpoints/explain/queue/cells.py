@@ -8,7 +8,7 @@ from scheduler.common.apiserver import timestamps
 
 NONE = "-"
 
-Row = Mapping[str, Any]
+type Row = Mapping[str, Any]
 
 
 def name(row: Row) -> str:

@@ -8,7 +8,7 @@ from typing import Any
 
 from scheduler.common.http import extender_messages
 
-Containers = Sequence[extender_messages.Container]
+type Containers = Sequence[extender_messages.Container]
 
 
 def add(containers: Containers, *markers: str) -> Iterator[dict[str, Any]]:

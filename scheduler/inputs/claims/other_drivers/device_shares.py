@@ -17,7 +17,7 @@ from scheduler.inputs.claims import request_policies
 Name = tuple[str, str]
 """A driver name and a device name."""
 
-Asked = Sequence[tuple[str, Fraction]]
+type Asked = Sequence[tuple[str, Fraction]]
 """The capacities that a request specifies, each as name and amount."""
 
 

@@ -13,7 +13,7 @@ from typing import Any
 from scheduler.core.model import quantities
 from scheduler.inputs.objects import resource_slices
 
-Amounts = Mapping[tuple[str, str], Fraction]
+type Amounts = Mapping[tuple[str, str], Fraction]
 """Counter values, keyed by counter set and counter name."""
 
 

@@ -117,10 +117,10 @@ class Map(dict[Any, Any]):
     """A map built by an expression, as opposed to a map of device attributes."""
 
 
-Counts = int | tuple[int, ...]
+type Counts = int | tuple[int, ...]
 """The allowed argument counts of a function, not counting a method's receiver."""
 
-Function = tuple[Counts, Callable[..., Any]]
+type Function = tuple[Counts, Callable[..., Any]]
 
 MAX_STEPS = 100_000
 """The cost limit of one evaluation. A step is one loop iteration, or `ITEMS_PER_STEP` items or characters processed."""

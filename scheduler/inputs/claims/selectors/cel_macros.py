@@ -10,8 +10,8 @@ from scheduler.inputs.claims.selectors.cel_device import CelError, Device
 from scheduler.inputs.claims.selectors.cel_terms import Run
 from scheduler.inputs.claims.selectors.libraries import lists
 
-Names = Sequence[str]
-Macro = Callable[[Run, Names, Sequence[Run]], Run]
+type Names = Sequence[str]
+type Macro = Callable[[Run, Names, Sequence[Run]], Run]
 """Builds a macro's evaluator from its receiver, its variable names, and the expressions in which they are bound."""
 
 

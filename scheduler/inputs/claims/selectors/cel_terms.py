@@ -11,7 +11,7 @@ from scheduler.inputs.claims.selectors import cel_device, cel_methods
 from scheduler.inputs.claims.selectors.cel_device import CelError, Device, Uint
 from scheduler.inputs.claims.selectors.libraries import addresses, named_formats, times, urls
 
-Run = Callable[[Device], Any]
+type Run = Callable[[Device], Any]
 
 
 ESCAPES = dict(zip("abfnrtv\\'\"`?", "\a\b\f\n\r\t\v\\'\"`?", strict=True))

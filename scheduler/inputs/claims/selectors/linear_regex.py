@@ -25,7 +25,7 @@ _MAX_BYTES = 2 << 20
 _STEPS_PER_CHARACTER = 50  # Parsing can be costly although it leaves few instructions, as for (|){1000}.
 _INSTRUCTIONS_PER_STEP = 32
 
-Count = Callable[[int], None]
+type Count = Callable[[int], None]
 """A callback that receives the number of steps that a search is charged, even if it fails."""
 
 

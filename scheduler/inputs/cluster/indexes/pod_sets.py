@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.objects import pod_spreading, pods
 
-Sets = dict[str, set[informer_store.Key]]
+type Sets = dict[str, set[informer_store.Key]]
 
 NONE: Set[informer_store.Key] = frozenset()
 

@@ -9,7 +9,7 @@ from scheduler.inputs.objects import pod_spreading, pods
 
 Term = pod_spreading.AffinityTerm
 
-Mark = tuple[str, ...]
+type Mark = tuple[str, ...]
 """An index key: `(label, value)`, `(label,)` for any value, or `()` for every pod."""
 
 

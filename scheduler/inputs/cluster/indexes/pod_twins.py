@@ -13,7 +13,7 @@ import msgspec
 
 from scheduler.inputs.objects import pod_resources, pods
 
-Read = Callable[[dict[str, Any]], pods.Pod]
+type Read = Callable[[dict[str, Any]], pods.Pod]
 
 TOKEN = re.compile(rb'kube-api-access-[a-z0-9]{5}(?=","(?:projected":\{|readOnly":true))')
 """Matches the random name of the service account token volume and its mounts. The lookahead excludes label values."""

@@ -18,7 +18,7 @@ _OWN_FIELDS = ("name", "uid", "created", "labels", "annotations", "claims", *pod
 _OWN_KEYS = dict.fromkeys((well_known.COMPLETION_INDEX, names.DECISION, names.TRACEPARENT), "")
 _shared = operator.attrgetter(*(each.name for each in dataclasses.fields(pods.Pod) if each.name not in _OWN_FIELDS))
 
-Order = tuple[int, list[str | int], str]
+type Order = tuple[int, list[str | int], str]
 
 
 def likeness(pod: pods.Pod, made: Mapping[informer_store.Key, claims.Claim]) -> object:

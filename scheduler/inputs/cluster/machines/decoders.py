@@ -15,7 +15,7 @@ from scheduler.inputs.objects.node_devices import NodeDevices, on_node
 SPARE_TEMPLATES = 1000
 """The cache of decoded slice contents may have this many more entries than there are nodes."""
 
-Contents = tuple[resource_slices.Content, ...]
+type Contents = tuple[resource_slices.Content, ...]
 
 _UNREADABLE = (AttributeError, KeyError, TypeError, ValueError)
 

@@ -13,8 +13,8 @@ from scheduler.inputs.cluster.machines import gpu_sources, node_facts, own_taint
 from scheduler.inputs.objects import resource_slices, taint_rules
 from scheduler.inputs.objects.node_devices import NodeDevices
 
-Catalog = Callable[[], device_catalog.Catalog]
-Tainted = tuple[str, resource_slices.DeviceTaint]
+type Catalog = Callable[[], device_catalog.Catalog]
+type Tainted = tuple[str, resource_slices.DeviceTaint]
 
 log = structlog.get_logger()
 

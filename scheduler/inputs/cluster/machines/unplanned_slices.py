@@ -8,7 +8,7 @@ from scheduler.core.model import claims
 from scheduler.inputs.cluster.machines import gpu_sources, node_facts
 from scheduler.inputs.objects import resource_slices, taint_rules, vendor_slices
 
-_Part = tuple[resource_slices.ResourceSlice, resource_slices.ResourceSlice]
+type _Part = tuple[resource_slices.ResourceSlice, resource_slices.ResourceSlice]
 """A published slice, paired with a copy that omits the devices that Muster allocates."""
 
 

@@ -13,7 +13,7 @@ from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import gang_specs, operators
 from scheduler.inputs.workloads.groups import group_objects
 
-Entries = Mapping[str, str]
+type Entries = Mapping[str, str]
 
 
 LEADERS = ("master", "chief", "launcher", "leader", "driver", "head")

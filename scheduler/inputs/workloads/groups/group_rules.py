@@ -12,7 +12,7 @@ from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import gang_specs, operators, well_known
 from scheduler.inputs.workloads.groups import group_labels
 
-Key = tuple[str, str, str]
+type Key = tuple[str, str, str]
 """Kind, namespace and name of a group."""
 
 LENIENT = "scheduling.k8s.io/v1alpha2"

@@ -32,7 +32,7 @@ OF_POLICIES = ("name", "labelSelector", "matchLabelKeys")
 OPEN = "Open"
 """The only state of a Queue in which Volcano starts its pods."""
 
-Tier = tuple[int, str]
+type Tier = tuple[int, str]
 """The tier number and tier name of a Volcano HyperNode."""
 
 TIER_REMEDY = (

@@ -43,7 +43,7 @@ from scheduler.inputs.cluster import caches, plan_indexes
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import identities, plans
 
-Overdue = Callable[[Sequence[pods.Pod]], str]
+type Overdue = Callable[[Sequence[pods.Pod]], str]
 """Describes which of the given pods are stuck terminating, and the remedy."""
 
 

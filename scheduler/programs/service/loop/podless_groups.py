@@ -10,7 +10,7 @@ from scheduler.inputs.workloads.groups import group_labels, group_objects
 
 KINDS = {kind.watch.store: kind for kind in operators.registry().groups_by_key.values() if kind.podless_advice}
 
-Key = tuple[str, informer_store.Key]
+type Key = tuple[str, informer_store.Key]
 """The store of a PodGroup, and its key there."""
 
 

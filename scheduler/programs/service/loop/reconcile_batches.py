@@ -25,7 +25,7 @@ class ServedBacklogGang(NamedTuple):
     identity: Identity
 
 
-BatchItem = Identity | ServedBacklogGang | events.BacklogBegan | events.BacklogServed | events.QueueAged
+type BatchItem = Identity | ServedBacklogGang | events.BacklogBegan | events.BacklogServed | events.QueueAged
 
 
 @dataclass(slots=True, eq=False)

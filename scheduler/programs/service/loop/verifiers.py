@@ -18,7 +18,7 @@ from scheduler.core.snapshot import snapshots
 from scheduler.inputs.cluster import caches, double_allocation, foreign_usage
 from scheduler.inputs.objects import claims
 
-RecordEvent = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
+type RecordEvent = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
 
 NODES_NAMED = 8
 """The maximum number of nodes that get an Event about a missing ownership taint. The log has the total count."""

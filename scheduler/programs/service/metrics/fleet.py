@@ -20,8 +20,8 @@ MAX_MODELS = 32
 
 OTHER = "other"
 
-Counts = NDArray[np.int64]
-Masks = NDArray[np.uint32]
+type Counts = NDArray[np.int64]
+type Masks = NDArray[np.uint32]
 
 
 @dataclass(frozen=True, slots=True, eq=False)

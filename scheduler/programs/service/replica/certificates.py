@@ -1,7 +1,5 @@
 """Provides the TLS certificates for a replica's servers."""
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 from collections.abc import AsyncIterator

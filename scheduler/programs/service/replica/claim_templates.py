@@ -1,7 +1,5 @@
 """Creates the ResourceClaimTemplates that replace extended resources, in advance or when a pod refers to one."""
 
-from __future__ import annotations
-
 import asyncio
 
 import structlog

@@ -32,7 +32,7 @@ CALM_S = 300.0
 
 REVIEW_S = 5.0
 
-Job = Callable[[], Coroutine[Any, Any, None]]
+type Job = Callable[[], Coroutine[Any, Any, None]]
 
 log = structlog.get_logger()
 

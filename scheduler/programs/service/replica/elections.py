@@ -11,7 +11,7 @@ import structlog
 from scheduler.common.apiserver import side_threads
 from scheduler.controller.writer import fenced_client, lease
 
-RunTerm = Callable[[int, Callable[[], bool]], Coroutine[Any, Any, None]]
+type RunTerm = Callable[[int, Callable[[], bool]], Coroutine[Any, Any, None]]
 """Runs one term until cancelled. A positive term number means leading, with writes only while the callback returns True."""
 
 STUCK_S = 60.0
@@ -86,7 +86,7 @@ class ThreadedLease:
             raise lease.Lost(f"one step has taken more than {self.stuck_s:g} s; the scheduler may need more CPU")
 
 
-Candidate = lease.Lease | ThreadedLease
+type Candidate = lease.Lease | ThreadedLease
 
 
 async def take_part(candidate: Candidate, run: RunTerm) -> None:

@@ -47,7 +47,7 @@ START = "from scheduler.programs.service.replica import forecast_workers; foreca
 HEAD = 8
 """The size in bytes of a message's length prefix."""
 
-Expectations = Mapping[str, start_times.StartForecast]
+type Expectations = Mapping[str, start_times.StartForecast]
 
 
 @dataclass(slots=True, eq=False)

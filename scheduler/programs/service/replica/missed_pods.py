@@ -27,7 +27,7 @@ PAUSES = backoffs.Backoff(10.0, 600.0)
 REPEAT_S = 1800.0
 """The interval between Events about one partly started job. The API server keeps an Event for an hour."""
 
-Record = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
+type Record = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
 
 
 @dataclass(slots=True, eq=False)

@@ -3,8 +3,6 @@
 The port for the webhook and the probes requires no client certificate, so the whole cluster can reach it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import time
@@ -73,7 +71,7 @@ class Reader:
         return await self.is_allowed({**self.user, "resourceAttributes": right})
 
 
-Answer = AccessProblem | Reader | None
+type Answer = AccessProblem | Reader | None
 
 
 @dataclass(slots=True, eq=False)

@@ -37,7 +37,7 @@ STEP_NS = 100_000_000
 
 WRITE = "write"
 
-Note = tuple[float, str, dict[str, str]]
+type Note = tuple[float, str, dict[str, str]]
 """A span event: monotonic time, name and attributes."""
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-Item = Mapping[str, Any]
+type Item = Mapping[str, Any]
 
 CLUSTER_WIDE = (
     *("ClusterQueue", "Cohort", "ResourceFlavor", "Topology", "AdmissionCheck"),

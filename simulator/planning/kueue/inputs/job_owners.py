@@ -6,7 +6,7 @@ from typing import Any
 
 from simulator.planning.kueue.inputs import applied_objects
 
-Item = Mapping[str, Any]
+type Item = Mapping[str, Any]
 
 QUEUE_NAME = "kueue.x-k8s.io/queue-name"
 PREBUILT = "kueue.x-k8s.io/prebuilt-workload-name"

@@ -6,7 +6,7 @@ from typing import Any
 
 from simulator.planning.kueue.inputs import applied_objects
 
-Item = Mapping[str, Any]
+type Item = Mapping[str, Any]
 
 CONTAINERS = ("initContainers", "containers")
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from scheduler.core.model import quantities
 
-Item = Mapping[str, Any]
+type Item = Mapping[str, Any]
 
 ANYTHING: tuple[str, ...] = ()
 NEAR = 0.8

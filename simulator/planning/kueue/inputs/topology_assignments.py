@@ -5,7 +5,7 @@ from typing import Any
 
 from simulator.planning.kueue import objects
 
-Item = Mapping[str, Any]
+type Item = Mapping[str, Any]
 
 
 def read(assigned: Item) -> tuple[objects.Domain, ...]:

@@ -14,7 +14,7 @@ from scheduler.core.snapshot import snapshots
 from tests.core.placement import states
 from tests.core.placement.score.references import able, expected, is_share, published, sizes
 
-Score = Callable[[snapshots.Snapshot, int, requests.PodRequest], tuple[int, int]]
+type Score = Callable[[snapshots.Snapshot, int, requests.PodRequest], tuple[int, int]]
 """Score (higher is better) and shared GPU (-1 for none) of a pod on a node where it fits."""
 
 

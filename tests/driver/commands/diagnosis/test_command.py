@@ -1,7 +1,5 @@
 """The command `doctor` on whole nodes of a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

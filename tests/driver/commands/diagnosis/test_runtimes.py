@@ -1,7 +1,5 @@
 """`doctor` evaluates the container runtime that the Node reports, with its files merged as the runtime merges them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

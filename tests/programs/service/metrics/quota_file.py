@@ -1,7 +1,5 @@
 """Writes a file of quotas."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 

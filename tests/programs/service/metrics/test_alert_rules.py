@@ -1,7 +1,5 @@
 """Each alert rule in a real Prometheus, on made-up samples: silent while all is well, then it fires for its cause."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -13,7 +13,7 @@ from tools.manual import registries, sources
 
 DASHBOARDS = tuple(sorted((sources.ROOT / "deploy/chart/files").glob("*dashboard.yaml")))
 
-Exported = dict[str, frozenset[str]]
+type Exported = dict[str, frozenset[str]]
 
 
 @pytest.fixture(scope="module")

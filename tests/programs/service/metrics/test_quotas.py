@@ -1,7 +1,5 @@
 """Quotas of tenants on a whole scheduler: held to, measured, and followed in their file."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Answers about gangs and nodes for readers only, with an API server that knows two tokens."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import types

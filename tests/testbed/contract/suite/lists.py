@@ -1,7 +1,5 @@
 """Lists in pages, selectors, and watches from a version on."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Objects: names, versions, conflicts, deletion."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Patches of three kinds, and server-side apply."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from scheduler.common.apiserver import client

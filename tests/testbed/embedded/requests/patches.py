@@ -1,7 +1,5 @@
 """JSON patch, JSON merge patch and strategic merge patch. All return new values; none changes its argument."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.testbed.embedded import failure

@@ -1,7 +1,5 @@
 """What a URL means, and what the server says it serves."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -9,7 +7,7 @@ from typing import Any
 from tests.testbed.embedded import failure
 from tests.testbed.embedded.kinds import Kind
 
-Served = Mapping[tuple[str, str, str], Kind]
+type Served = Mapping[tuple[str, str, str], Kind]
 VERBS = ["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"]
 
 

@@ -1,7 +1,5 @@
 """Label and field selectors of lists, watches and deletions of collections."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Any
@@ -9,7 +7,7 @@ from typing import Any
 from tests.testbed.embedded import failure
 from tests.testbed.embedded.kinds import Kind
 
-Matches = Callable[[dict[str, Any]], bool]
+type Matches = Callable[[dict[str, Any]], bool]
 SET = re.compile(r"^\s*(\S+)\s+(in|notin)\s*\(([^)]*)\)\s*$")
 METADATA = ("metadata.name", "metadata.namespace")
 FIELDS = {

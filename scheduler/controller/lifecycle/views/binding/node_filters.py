@@ -18,7 +18,7 @@ from scheduler.inputs.node_rules import inter_pod_affinity, volume_binding
 from scheduler.inputs.objects import node_selection, nodes, pods
 from scheduler.inputs.objects.pod_spreading import AffinityTerm
 
-Domains = dict[str | None, list[pods.Pod]]
+type Domains = dict[str | None, list[pods.Pod]]
 
 
 class Misfit(NamedTuple):

@@ -42,7 +42,7 @@ FAILURES = 3
 OUT_OF_ORDER = 12
 """How often a pod with a topology spread may lose its claim on one node before that is blamed on the node."""
 
-Node = str
+type Node = str
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from scheduler.inputs.cluster import caches
 from scheduler.inputs.objects import pods, volumes
 
-Key = tuple[str, str]
+type Key = tuple[str, str]
 
 PLUGIN = 'plugin "VolumeBinding"'
 """Appears in kube-scheduler's refusal after provisioning failed, when the claim no longer shows the selected node."""

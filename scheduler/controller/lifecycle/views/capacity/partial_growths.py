@@ -17,7 +17,7 @@ from scheduler.core.placement.feasibility import refusals
 from scheduler.inputs.workloads import observed_gangs, operators, roles
 from scheduler.inputs.workloads.groups import pod_group_specs
 
-Members = tuple[observed_gangs.Member, ...]
+type Members = tuple[observed_gangs.Member, ...]
 
 
 def find(

@@ -20,7 +20,7 @@ from scheduler.inputs.workloads import identities, observed_gangs
 KEPT_S = 60.0
 """How long a volume stays reserved for the preempting gang once it is free."""
 
-ClaimKey = tuple[str, str]
+type ClaimKey = tuple[str, str]
 
 
 @dataclass(slots=True, eq=False)

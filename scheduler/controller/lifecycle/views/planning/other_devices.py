@@ -10,7 +10,7 @@ from scheduler.core.placement import placements
 from scheduler.core.snapshot import snapshots
 from scheduler.inputs.workloads import plans
 
-Names = tuple[str, ...]
+type Names = tuple[str, ...]
 
 NEAR_S = 120.0
 """How long a blocked gang waits for its planned devices before it accepts a less compact placement.

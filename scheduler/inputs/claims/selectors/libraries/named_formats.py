@@ -18,7 +18,7 @@ _LABEL = "[a-z0-9](?:[-a-z0-9]*[a-z0-9])?"
 _NAME = r"[A-Za-z0-9](?:[-\w.]*[A-Za-z0-9])?"
 _TIME = r"(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:.\d+)?(?:z|[-+]\d\d:\d\d)"
 
-Test = Callable[[str], bool]
+type Test = Callable[[str], bool]
 
 
 @dataclass(frozen=True, slots=True)
