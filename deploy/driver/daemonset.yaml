@@ -29,7 +29,7 @@ spec:
         - operator: Exists
       containers:
         - name: driver
-          image: muster-dra-driver:0.8.0
+          image: muster-dra-driver:0.9.0
           imagePullPolicy: IfNotPresent
           command: [muster-dra-driver, run]
           args:

@@ -112,7 +112,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: scaler
-          image: muster-gateway:0.8.0
+          image: muster-gateway:0.9.0
           imagePullPolicy: IfNotPresent
           command: [muster-gateway, scaler]
           args:

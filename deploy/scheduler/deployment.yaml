@@ -51,7 +51,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: scheduler
-          image: muster-scheduler:0.8.0
+          image: muster-scheduler:0.9.0
           imagePullPolicy: IfNotPresent
           command: [muster-scheduler, run]
           args:

@@ -1,5 +1,6 @@
 """What a release wrote, beside what the code of today reads in it."""
 
+import base64
 import enum
 import json
 import math
@@ -10,7 +11,8 @@ from typing import Any
 import pytest
 
 RELEASES = tuple(
-    Path(__file__).parent / name for name in ("0.1.0", "f5088670", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0")
+    Path(__file__).parent / name
+    for name in ("0.1.0", "f5088670", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0")
 )
 """The folders of the releases, oldest first. The first two call themselves 0.1.0, so the second goes by its commit."""
 
@@ -21,6 +23,14 @@ LATEST = RELEASES[-1]
 def load(name: str, release: Path) -> Any:
     """Read a JSON file of a release."""
     return json.loads((release / name).read_text())
+
+
+def unpack(files: dict[str, str], folder: Path) -> Path:
+    """Write binary files that are kept as text."""
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_bytes(base64.b64decode(text))
+    return folder
 
 
 def having(name: str) -> Any:

@@ -1,5 +1,6 @@
 """The decision logs of the releases open whole, keep the invariants, and are compared with today's decisions."""
 
+import base64
 import json
 import shutil
 import zlib
@@ -15,12 +16,14 @@ from scheduler.core.gang.queries import node_pools
 from scheduler.core.gang.reservations import nearest_nodes, overdue_starts, reserved_nodes
 from scheduler.core.model import mig_modes
 from scheduler.core.placement.packing import several_roles
-from scheduler.record import gang_records, journals, ledger, lines, logs, replays
+from scheduler.record import gang_records, journals, ledger, lines, log_copies, logs, replays
 from tests.released import former_rules, stored
 
-FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH = (release / "decisions" for release in stored.RELEASES)
+FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH = (
+    release / "decisions" for release in stored.RELEASES
+)
 WRITERS = {FIRST: lines.FIRST_RELEASE, SECOND: lines.SECOND_RELEASE}
-WRITERS |= {folder: folder.parent.name for folder in (THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH)}
+WRITERS |= {folder: folder.parent.name for folder in (THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH)}
 LOGS = [
     pytest.param(folder, term, id=f"{folder.parent.name}-{term}")
     for folder in WRITERS
@@ -39,6 +42,7 @@ LOGS = [
         (SIXTH, (54, 10)),
         (SEVENTH, (56, 10)),
         (EIGHTH, (58, 10)),
+        (NINTH, (59, 10)),
     ],
 )
 def test_the_logs_have_every_event_and_every_effect_of_their_release(folder: Path, kinds: tuple[int, int]) -> None:
@@ -135,9 +139,14 @@ CHANGED_SINCE_SEVENTH: dict[str, tuple[int, str, int]] = {
 CHANGED_SINCE_EIGHTH: dict[str, tuple[int, str, int]] = {}
 """The same for the logs of 0.7.0."""
 
+CHANGED_SINCE_NINTH: dict[str, tuple[int, str, int]] = {}
+"""The same for the logs of 0.8.0."""
+
 
 def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
     """Undo intended changes, since the first difference in a log hides later ones."""
+    if folder == NINTH:
+        return
     former_rules.use_former_devices(monkeypatch)
     former_rules.use_former_backfill(monkeypatch)
     if folder == EIGHTH:
@@ -183,6 +192,7 @@ def check_decisions(folder: Path, term: str) -> None:
         SIXTH: CHANGED_SINCE_SIXTH,
         SEVENTH: CHANGED_SINCE_SEVENTH,
         EIGHTH: CHANGED_SINCE_EIGHTH,
+        NINTH: CHANGED_SINCE_NINTH,
     }.get(folder, CHANGED)
     number, decided, count = changed.get(term, (0, "", 0))
     assert replayed.starts > 0 and len(replayed.differences) == count, replayed.difference
@@ -193,7 +203,7 @@ def check_decisions(folder: Path, term: str) -> None:
 @pytest.mark.parametrize(
     ("folder", "term"),
     [
-        pytest.param(*log.values, id=log.id, marks=() if log.values[0] == EIGHTH else pytest.mark.long)
+        pytest.param(*log.values, id=log.id, marks=() if log.values[0] == NINTH else pytest.mark.long)
         for log in LOGS
         if log.values[0] != FIRST
     ],
@@ -226,3 +236,13 @@ def test_a_refusal_keeps_its_sentence(folder: Path) -> None:
     refusals = [each["rejection"] for line in written for each in line.get("effects", ()) if "rejection" in each]
     details = [each["detail"] for each in refusals]
     assert any(details) and [refusal_messages.detail(gang_records._rejection(each)) for each in refusals] == details
+
+
+@stored.having("observer/copied_log.json")
+def test_the_observer_has_its_copy_of_a_log_and_takes_a_released_leaders_batch(release: Path, tmp_path: Path) -> None:
+    was = stored.load("observer/copied_log.json", release)
+    batch = log_copies.decode_batch(base64.b64decode(was["batch"]))
+    copies = log_copies.CopiedLogFolder(stored.unpack(was["files"], tmp_path))
+    assert batch.lines and copies.read_next_batch(batch.term, batch.start) == batch
+    assert copies.append_batch(batch) == batch.end_position
+    assert not list(ledger.check(logs.open_log(tmp_path, batch.term)))

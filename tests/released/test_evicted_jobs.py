@@ -10,10 +10,10 @@ import pytest
 from scheduler.common.apiserver import timestamps
 from scheduler.core.model import names
 from tests.released import stored
-from tests.scenarios.differential import sites
+from tests.scenarios.differential import node_pools, sites
 from tests.support import clocks, scenarios
 
-PLURALS = ("nodes", "tenants", "configmaps", "jobs", "pods", "gangplacements")
+PLURALS = ("namespaces", "nodes", "tenants", "configmaps", "jobs", "pods", "gangplacements")
 """Owners come first, so that the garbage collector finds them."""
 
 
@@ -23,7 +23,7 @@ def take_over(was: dict, story: Callable[[sites.Site], Awaitable[None]]) -> None
         await cluster.home.stop()
         storages = {kind.plural: kind.storage for kind in cluster.server.objects.served.values()}
         for plural in PLURALS:
-            for item in copy.deepcopy(was[plural]):
+            for item in copy.deepcopy(was.get(plural, ())):
                 cluster.store.put(storages[plural], item)
         await cluster.restart()
         await story(site)
@@ -62,11 +62,15 @@ def test_a_moved_job_keeps_its_first_start(release: Path) -> None:
 
 
 @stored.having("cluster/yielded.json")
-def test_a_job_that_has_yielded_keeps_its_deadline_before_that_of_a_shorter_job(release: Path) -> None:
+def test_a_job_that_has_yielded_counts_as_evicted(release: Path) -> None:
+    """Up to 0.7.0, its deadline had also moved before that of a shorter job."""
+
     async def story(site: sites.Site) -> None:
         await site.wait(30)
-        waiting = scenarios.machine(site.cluster).queue.waiting
-        assert waiting["default/job-long"].deadline < waiting["default/job-medium"].deadline
+        machine = scenarios.machine(site.cluster)
+        long, medium = (machine.queue.waiting[f"default/job-{name}"] for name in ("long", "medium"))
+        assert machine.gang_history.history_of(long.gang.name).evictions == 1
+        assert (long.deadline < medium.deadline) == (release.name == "0.7.0")
 
     take_over(stored.load("cluster/yielded.json", release), story)
 
@@ -94,5 +98,23 @@ def test_the_limits_of_node_groups_are_still_known(release: Path) -> None:
     async def story(site: sites.Site) -> None:
         record = site.cluster.home.scheduler.loop.supply.record
         assert record.limits and list(stored.differences(record, json.loads(written["node-limits.json"]))) == []
+
+    take_over(was, story)
+
+
+@stored.having("cluster/recovering.json")
+def test_a_lost_node_a_lost_label_and_the_times_of_namespaces_and_the_charge_are_still_known(release: Path) -> None:
+    was = stored.load("cluster/recovering.json", release)
+    [written] = (item["data"] for item in was["configmaps"] if item["metadata"]["name"] == "muster-run-times")
+    assert node_pools.ZONE not in was["nodes"][0]["metadata"]["labels"]
+
+    async def story(site: sites.Site) -> None:
+        await site.wait(90)
+        loop = site.cluster.home.scheduler.loop
+        assert loop.core.recoveries.nodes_of("default/job-train") == ("a1",)
+        topology = loop.compiled.topology
+        assert dict(topology.nodes[topology.row["a0"]].labels)[node_pools.ZONE] == "a"
+        now = site.cluster.store.get("configmaps", "muster-system", "muster-run-times")["data"]
+        assert all(now[key] == written[key] for key in ("charge.json", "managed-namespaces.json"))
 
     take_over(was, story)

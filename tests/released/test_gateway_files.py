@@ -1,6 +1,5 @@
 """A gateway that is updated goes on with the policy, the approvals, the budgets and the audit log of the released one."""
 
-import base64
 import json
 import shutil
 from pathlib import Path
@@ -21,14 +20,6 @@ from tests.released import stored
 WITH_GATEWAY = stored.having("gateway")
 NOW = 1_800_000_000.0
 """When the files were written, by the gateway's clock."""
-
-
-def unpack(files: dict[str, str], folder: Path) -> Path:
-    """Write binary files that are kept as text."""
-    for name, text in files.items():
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_bytes(base64.b64decode(text))
-    return folder
 
 
 def records(folder: Path) -> list[dict]:
@@ -78,7 +69,7 @@ def test_the_audit_log_is_whole_signed_and_decided_the_same(
     release: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     written = stored.load("gateway/audit.json", release)
-    folder = unpack(written["files"], tmp_path)
+    folder = stored.unpack(written["files"], tmp_path)
     assert records(folder) == written["records"]
     assert {record["hook"] for record in written["records"]} >= {"plan", "policy", "authorisation", "approval"}
     assert cli.main(["audit", "verify", str(folder), "--key", str(release / "gateway/public.pem")]) == 0
@@ -91,7 +82,7 @@ def test_the_audit_log_is_whole_signed_and_decided_the_same(
 def test_a_journal_that_a_released_worker_left_goes_into_the_log(release: Path, tmp_path: Path) -> None:
     """Into a new log: the released one's private key was not kept."""
     written = stored.load("gateway/audit.json", release)
-    unpack(written["journals"], tmp_path / "log" / journals.FOLDER)
+    stored.unpack(written["journals"], tmp_path / "log" / journals.FOLDER)
     integrator = integrations.Integrator(tmp_path / "log", checkpoints.signing_key(tmp_path / "key.pem"))
     integrator.step(NOW)
     integrator.close()
@@ -104,7 +95,7 @@ def test_a_log_with_compressed_and_expired_entries_is_verified_and_replayed(
 ) -> None:
     """The entry with the policy has expired, so the replay needs the copy beside the tiles."""
     written = stored.load("gateway/archive.json", release)
-    folder, kept = unpack(written["files"], tmp_path), range(written["first"], written["size"])
+    folder, kept = stored.unpack(written["files"], tmp_path), range(written["first"], written["size"])
     assert [path.name for path in folder.glob("tile/entries/*") if path.is_file()] == ["001.gz"]
     assert records(folder) == [written["request"] | {"decision": f"d{number}"} for number in kept]
     assert cli.main(["audit", "verify", str(folder)]) == 0

@@ -9,10 +9,12 @@ from typing import Any
 
 import pytest
 
+from dra_driver.claim_lifecycle import imex_channels
 from scheduler.common.apiserver import timestamps
 from scheduler.core.accounting import accounts
 from scheduler.programs.service.replica import usage_records
 from scheduler.programs.service.replica.activity import pauses
+from tests.endpoints.explain import test_links
 from tests.released import stored
 from tests.support import clocks, live, mock_clusters
 
@@ -24,7 +26,7 @@ PAUSE_S = 7200.0
 @stored.having("cluster/records.json")
 def test_the_records_are_taken_over_whole(release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     was = stored.load("cluster/records.json", release)
-    learned = {key: json.loads(text) for key, text in was["configmaps"][0]["data"].items()}
+    learned = was["configmaps"][0]["data"]
 
     async def take_over() -> None:
         async with live.cluster(tmp_path, "hgx-h100=4") as home:
@@ -44,7 +46,8 @@ def test_the_records_are_taken_over_whole(release: Path, tmp_path: Path, monkeyp
                 "node-faults.json": loop.health.monitor.records(loop.machine.faults, loop.clock()),
                 "idle-evictions.json": await pauses.restore(home.api, SPACE, loop),
             }
-            assert all(learned[key] for key in now) and list(stored.differences(now, learned)) == []
+            written = {key: json.loads(learned[key]) for key in now}
+            assert all(written.values()) and list(stored.differences(now, written)) == []
             await home.stop()
             account = usage_records.decode(store.get("configmaps", SPACE, "muster-usage")["data"][usage_records.KEY])
         rows = [[*span, *key, gpu_s] for span, each in account.periods.items() for key, gpu_s in each.gpu_s.items()]
@@ -83,3 +86,25 @@ def test_a_reservation_goes_on_with_its_debt(release: Path, tmp_path: Path, monk
     monkeypatch.setattr(clocks, "START", timestamps.seconds(was["stopped"]))
     mock_clusters.quiet_scheduler(monkeypatch)
     clocks.run(take_over(), monkeypatch)
+
+
+@stored.having("cluster/links.json")
+async def test_the_reason_for_poor_links_is_still_known(release: Path, tmp_path: Path) -> None:
+    was = stored.load("cluster/links.json", release)
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        storages = {kind.plural: kind.storage for kind in home.server.objects.served.values()}
+        for plural in ("pods", "resourceclaims"):
+            home.server.store.put(storages[plural], was[plural][0])
+        asker = await test_links.start(home)
+        links = (await asker.ask("/explain/gangs/default/pod/split"))["links"]
+    assert links["shortfalls"] == was["shortfalls"] == [{"kind": "sockets", "reason": "taken", "pods": 1}]
+
+
+@stored.having("driver/imex_channels.json")
+async def test_namespaces_keep_their_imex_channels(release: Path, tmp_path: Path) -> None:
+    was = stored.load("driver/imex_channels.json", release)
+    async with live.cluster(tmp_path, "") as home:
+        home.server.store.put("configmaps", was["object"])
+        table = imex_channels.ImexChannels(home.api, SPACE)
+        # With another number of channels, the hash alone would give other ones.
+        assert {name: await table.of(name, 4000) for name in was["channels"]} == was["channels"]

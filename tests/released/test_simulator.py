@@ -93,7 +93,8 @@ def assert_same(now: pl.DataFrame, was: pl.DataFrame) -> None:
 def test_a_replay_writes_the_same_results(release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rules and measures were corrected after 0.1.0, so its results keep their form, and those of later ones their values."""
     options = list(OPTIONS)
-    former_rules.use_former_devices(monkeypatch)
+    if release in stored.RELEASES[:8]:
+        former_rules.use_former_devices(monkeypatch)
     if release in stored.RELEASES[:6]:
         former_rules.use_former_preemptors(monkeypatch)
         former_rules.use_former_queue(monkeypatch)

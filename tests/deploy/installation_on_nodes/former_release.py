@@ -13,7 +13,7 @@ from pathlib import Path
 from tests.deploy.installation_on_nodes import images
 from tests.testbed import build
 
-COMMIT, VERSION = "b4d8db7c8", "0.7.0"
+COMMIT, VERSION = "5ae202fef", "0.8.0"
 IMAGE, HOOK_IMAGE = "localhost/muster-released:former", "localhost/muster-released:hook"
 PIP = "pip install --no-cache-dir"
 RECIPE = f"""FROM {images.BASE}

@@ -35,8 +35,6 @@ COPY . /usr/local/go
 ENV PATH=/usr/local/go/bin:/usr/sbin:/usr/bin:/sbin:/bin GOTOOLCHAIN=local
 """
 """Stands in for `golang:1.27`, with the testbed's Go."""
-FORMER_NAMES = {BASE: "localhost/python:3.13-slim", GO_OF_THE_RECIPE: "localhost/golang:1.26"}
-"""The names that the recipe of 0.7.0 uses, whose images the test of upgrades builds."""
 ROOM = 6 << 30
 """Bytes that the layers of all builds may take; a build whose requirements changed adds 800 MB."""
 
@@ -116,8 +114,6 @@ def environment(report: build.Report, registry: str = "") -> dict[str, str]:
     }
     _base(kept, variables, report)
     _go(kept, variables, report)
-    for name, former in FORMER_NAMES.items():
-        run(["buildah", "tag", name, former], variables)
     _trim(kept / "store", variables)
     return variables
 

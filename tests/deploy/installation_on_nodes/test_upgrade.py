@@ -219,15 +219,15 @@ def tenant(name: str, nominal: int) -> dict:
 
 
 @pytest.mark.usefixtures("plugin_nodes")
-@pytest.mark.parametrize(("title", "counted"), [(WITH_DRIVER, 2), (RECOMMENDED, 16)], ids=["plain", "recommended"])
+@pytest.mark.parametrize("title", [WITH_DRIVER, RECOMMENDED], ids=["plain", "recommended"])
 async def test_after_the_upgrade_an_owner_evicts_the_borrower_and_no_job_within_its_quota(
-    site: Site, tmp_path: Path, title: str, counted: int
+    site: Site, tmp_path: Path, title: str
 ) -> None:
     """The job `hog` fills the memory of two nodes with two GPUs. Its team's quota is what the release counts for it."""
     home = site.home
     install_chart(site, tmp_path, title)
     home.kubectl("apply", "-f", str(tmp_path / "deploy/scheduler/examples/namespace.yaml"))
-    gangs.start(home, tenant("early", counted), tenant("late", 16), plugin_job("hog", "early", 2, 1, "1900Gi"))
+    gangs.start(home, tenant("early", 16), tenant("late", 16), plugin_job("hog", "early", 2, 1, "1900Gi"))
     gangs.until("the hog runs", lambda: gangs.running(home, "hog"))
     gangs.start(home, plugin_job("borrower", "early", 1, 8))
     gangs.until("the borrower runs", lambda: gangs.phases(home, "borrower") == ["Running"])

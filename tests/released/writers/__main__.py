@@ -21,6 +21,7 @@ PARTS = {
     "python": (interfaces.write_python, ""),
     "driver": (driver.write_driver, "driver"),
     "recording": (driver.write_recording, "driver"),
+    "imex-channels": (config_maps.write_imex_channels, "driver"),
     "cluster": (gangs.write_cluster, "cluster"),
     "placement": (gangs.write_placement, "cluster"),
     "controls": (partial(gangs.write_story, gangs.steer), "cluster/controls.json"),
@@ -30,6 +31,8 @@ PARTS = {
     "node-limits": (partial(gangs.write_site, gangs.learn_limits, "aa", {}), "cluster/node_limits.json"),
     "yielded": (partial(gangs.write_site, gangs.yield_to_shorter, "a", PREEMPT), "cluster/yielded.json"),
     "delayed": (partial(gangs.write_site, gangs.delay_replacement, "aa", PREEMPT), "cluster/delayed.json"),
+    "recovering": (partial(gangs.write_site, gangs.lose_node_and_label, "aa", {}), "cluster/recovering.json"),
+    "links": (gangs.write_links, "cluster"),
     "run-times": (config_maps.write_run_times, "cluster"),
     "configured": (config_maps.write_configured, "cluster"),
     "records": (config_maps.write_records, "cluster"),
@@ -44,7 +47,9 @@ PARTS = {
     "gateway": (gateway.write_gateway, "gateway"),
     "accounts": (gateway.write_accounts, "gateway"),
     "archive": (gateway.write_archive, "gateway"),
+    "keys": (gateway.write_keys, "gateway"),
     "decisions": (decisions.write_decisions, "decisions"),
+    "copied-log": (decisions.write_copy, "observer"),
 }
 """Each part with its writer, and its place in the folder. Some parts read those before them."""
 

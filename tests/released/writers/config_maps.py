@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from dra_driver.claim_lifecycle import imex_channels
 from scheduler.common.apiserver import errors, timestamps
 from scheduler.core.gang import events
 from scheduler.core.model import (
@@ -146,13 +147,13 @@ async def write_run_times(out: Path) -> None:
             for seconds in (600, 900, 7200):
                 home.scheduler.loop.machine.run_time_history.record_run_time(gang, seconds)
             path = f"{CONFIG_MAPS}/muster-run-times"
-            put_json(out / "run_times.json", {"path": path, "data": (await filled(home, path))["data"]})
+            put_json(out / "run_times.json", {"path": path, "data": (await filled(home, path, "runs.json"))["data"]})
 
 
-async def filled(home: live.Cluster, path: str) -> dict:
-    """Return a ConfigMap once it has data."""
+async def filled(home: live.Cluster, path: str, key: str) -> dict:
+    """Return a ConfigMap once it has a key."""
     async with asyncio.timeout(30):
-        while not (item := await home.api.get(path)).get("data"):
+        while key not in (item := await home.api.get(path)).get("data", {}):
             await asyncio.sleep(0.05)
     return item
 
@@ -227,3 +228,14 @@ def write_debts(out: Path) -> None:
         patched.setattr(clocks, "START", NOW)
         mock_clusters.quiet_scheduler(patched)
         clocks.run(starve(out, Path(folder)), patched)
+
+
+async def write_imex_channels(out: Path) -> None:
+    """Write the ConfigMap in which the drivers give two namespaces their channels."""
+    with tempfile.TemporaryDirectory() as folder:
+        async with live.cluster(Path(folder), "") as home:
+            await create_config_maps(home, imex_channels.CONFIG_MAP)
+            table = imex_channels.ImexChannels(home.api, SPACE)
+            channels = {name: await table.of(name, 2048) for name in ("red", "blue")}
+            item = await home.api.get(f"{CONFIG_MAPS}/{imex_channels.CONFIG_MAP}")
+    put_json(out / "imex_channels.json", {"object": item, "channels": channels})

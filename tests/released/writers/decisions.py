@@ -1,5 +1,6 @@
 """Writes decision logs."""
 
+import base64
 import functools
 import random
 import tempfile
@@ -11,8 +12,8 @@ import pytest
 
 from scheduler.core.gang import decision_machine, events, queue_config
 from scheduler.core.model import time_limits
-from scheduler.record import journals
-from tests.released.writers.files import unpack_fleets
+from scheduler.record import journals, log_copies
+from tests.released.writers.files import packed, put_json, unpack_fleets
 from tests.released.writers.random_events import (
     DEBTS,
     QUOTAS,
@@ -21,6 +22,7 @@ from tests.released.writers.random_events import (
     basic_event,
     calendar,
     notice_event,
+    recovery_events,
     resumable_events,
     scoring,
     service_events,
@@ -46,6 +48,10 @@ LOGS = {
     "services": (service_events, replace(PREEMPTING, shrink=False, reservation_idle_percent=25.0)),
     "resumable": (resumable_events, PREEMPTING),
     "autoscaled": (autoscaler_events, PREEMPTING),
+    "recovering": (
+        recovery_events,
+        replace(PREEMPTING, tenants=tenants(8), charge_blocked_gpus=True, charged_from=90.0),
+    ),
 }
 """For each log, the function that draws its events, and the settings of its decision machine."""
 
@@ -100,3 +106,15 @@ def write_decisions(out: Path) -> None:
         write_events(out, name)
     write_day(out, DAY)
     unpack_fleets(out)
+
+
+def write_copy(out: Path) -> None:
+    """Write the batch in which a leader sends a log to the observer, and the observer's compressed copy of it."""
+    with tempfile.TemporaryDirectory() as folder:
+        write_events(Path(folder, "own"), "backfill")
+        batch = log_copies.read_next_batch(Path(folder, "own"), "events-backfill", log_copies.Position())
+        copies = log_copies.CopiedLogFolder(Path(folder, "copy"))
+        copies.append_batch(batch)
+        copies._compress_all_logs()
+        sent = base64.b64encode(log_copies.encode_batch(batch)).decode()
+        put_json(out / "copied_log.json", {"batch": sent, "files": packed(copies.folder.iterdir())})

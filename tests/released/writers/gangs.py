@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.common.apiserver import timestamps
+from scheduler.common.apiserver import paths, timestamps
 from scheduler.controller.lifecycle import node_limits
 from scheduler.controller.writer import gang_placement
 from scheduler.core.gang.parts import node_supplies
@@ -23,9 +23,10 @@ from scheduler.core.model.claims import Allocation
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import observed_gangs, plans
 from scheduler.kubectl import controls
+from tests.endpoints.explain import test_links
 from tests.released.writers.config_maps import WORKLOADS, create_config_maps
 from tests.released.writers.files import NOW, put_json
-from tests.scenarios.differential import cases, sites, test_longer_jobs, test_resumable
+from tests.scenarios.differential import cases, node_pools, sites, test_longer_jobs, test_resumable
 from tests.scenarios.preemption import test_suspended_jobs
 from tests.support import clocks, episodes, live, mock_clusters, scenarios
 
@@ -193,6 +194,36 @@ async def delay_replacement(site: sites.Site) -> None:
     assert names.REPLACEMENT_DELAYED in site.cluster.get("jobs.batch", "train")["metadata"]["annotations"]
 
 
+async def lose_node_and_label(site: sites.Site) -> None:
+    """Stop the leader while the Job `train` is waiting for a lost node, and its other node lacks the label of its zone."""
+    job = await site.train("train", 2, 8)
+    await site.wait(30)
+    stays, lost = (pod["spec"]["nodeName"] for pod in job.running())
+    site.cluster.patch("nodes", stays, {"metadata": {"labels": {node_pools.ZONE: None}}})
+    site.cluster.ready(lost, False)
+    await site.wait(1200)
+    await site.cluster.home.stop()
+    assert site.cluster.get(mock_clusters.RECORDS, "job-train")["spec"]["lostNodes"] == [lost]
+
+
+async def write_links(out: Path) -> None:
+    """Write a pod whose GPUs are on two sockets because of another pod, which has ended since."""
+    with tempfile.TemporaryDirectory() as folder:
+        async with live.cluster(Path(folder), "hgx-h100=1") as home:
+            asker = await test_links.start(home)
+            await test_links.claim(home, "middle", 4, only="0, 1, 4, 5")
+            for name, claim in (("middle", "middle"), ("split", "four")):
+                await test_links.run(home, live.pod(name, claim=claim))
+            links = (await asker.ask("/explain/gangs/default/pod/split"))["links"]
+            await home.stop()
+            pod = (await home.pods())["split"]
+            [status] = pod["status"]["resourceClaimStatuses"]
+            claim = await home.api.get(
+                paths.of(paths.RESOURCE, "resourceclaims", "default", status["resourceClaimName"])
+            )
+    put_json(out / "links.json", {"pods": [pod], "resourceclaims": [claim], "shortfalls": links["shortfalls"]})
+
+
 def write_site(story: Callable[[sites.Site], Awaitable[None]], nodes: str, settings: dict, file: Path) -> None:
     """Write the objects of nodes with a device plugin, as a leader leaves them after a story."""
 
@@ -200,6 +231,7 @@ def write_site(story: Callable[[sites.Site], Awaitable[None]], nodes: str, setti
         await story(site)
         storages = {kind.plural: kind.storage for kind in site.cluster.server.objects.served.values()}
         objects = {plural: site.cluster.of(storages[plural]) for plural in (*PLURALS, "tenants", "nodes")}
+        objects["namespaces"] = [site.cluster.store.get("namespaces", "", "default")]
         put_json(file, objects | {"settings": settings, "stopped": timestamps.timestamp()})
 
     with pytest.MonkeyPatch.context() as patched:

@@ -14,13 +14,23 @@ from types import SimpleNamespace
 
 import msgspec
 from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ed25519
 
 from muster_gateway.audit import archives, checkpoints, cluster_logs, integrations, journals, logs, records, trees
-from muster_gateway.costs import accounts, budgets, ledger_stores, ledgers
+from muster_gateway.config import Config
+from muster_gateway.costs import accounts, budgets, ledger_stores, ledgers, open_requests, receipts, served_requests
 from muster_gateway.policies import approvals, policy_documents
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Credentials
-from muster_gateway.workers import approval_files, approval_objects, certificates, state_files, tickets
+from muster_gateway.workers import (
+    approval_files,
+    approval_objects,
+    certificates,
+    key_stores,
+    private_keys,
+    state_files,
+    tickets,
+)
 from scheduler.common import document
 from scheduler.common.certificates import authorities
 from scheduler.core.model import names
@@ -137,16 +147,30 @@ async def write_gateway(out: Path) -> None:
     put_json(out / "read.json", {"policy": policy.model_dump(mode="json", by_alias=True), "approval": item})
 
 
+def as_json(ledger: ledgers.Ledger) -> dict:
+    """Return the fields of a ledger. JSON has no tuples as keys."""
+    fields = msgspec.to_builtins(ledger)
+    fields["requests"]["balances"] = list(fields["requests"]["balances"].items())
+    return fields
+
+
 async def write_accounts(out: Path) -> None:
     """Write the gateway's two ConfigMaps. Every field of the ledger has a value."""
     tenants = read_policy(out).spec.tenants
-    ledger, servers = ledgers.Ledger(), {"pod": accounts.Server("ml/chat", 2000)}
+    ledger, servers = ledgers.decode(b""), {"pod": accounts.Server("ml/chat", 2000)}
     ledger.import_days("replica-0", budgets.Budgets.read(out / "budgets.json").days)
     for number, now in enumerate((NOW, NOW + 10, NOW + 60)):
-        uses = [accounts.Use("pod", "research", now - 4, now + 15)]
-        ledger.add(ledgers.Batch("", uses, Counter(research=7000), {"ml/prefill"}), servers, tenants, now)
+        slot = open_requests.slot(now)
+        ended = served_requests.Report(
+            "pod", "research", "ml/chat", now - 4, now + 15, True, 7000, slot=slot, heard=now
+        )
+        running = ended._replace(input_tokens=1, decision=f"d{number}", is_running=True)
+        reports = [each._replace(issuer="worker", number=2 * number + each.is_running) for each in (ended, running)]
+        allowed = Counter({("ml/chat", slot): 2, ("ml/prefill", slot): 1})
+        ledger.add(ledgers.Batch("", allowed, reports), servers, tenants, now)
         ledger.sign(f"replica-{number % 2}", f"batch-{number}", now)
     ledger.charge(NOW + 20, now)
+    ledger.tenants = ["removed", "research"]
     authority = authorities._authority(datetime.datetime.fromtimestamp(NOW, datetime.UTC))
     with tempfile.TemporaryDirectory() as folder:
         Path(folder, "ca.crt").write_bytes(authority.certificate.public_bytes(serialization.Encoding.PEM))
@@ -157,10 +181,10 @@ async def write_accounts(out: Path) -> None:
             assert await store.write(ledgers.encode(ledger))
             config = SimpleNamespace(namespace=SPACE, ca_config_map="muster-gateway-ca", tls_certificate=f"{folder}/t")
             publisher = asyncio.create_task(certificates.publish_ca(config, home.api))
-            put_json(out / "ca.json", await filled(home, f"{CONFIG_MAPS}/muster-gateway-ca"))
+            put_json(out / "ca.json", await filled(home, f"{CONFIG_MAPS}/muster-gateway-ca", "ca.crt"))
             publisher.cancel()
             item = await home.api.get(f"{CONFIG_MAPS}/muster-gateway-accounts")
-    read = {"ledger": msgspec.to_builtins(ledger), "now": now, "budgets": ledger.view(tenants, now)}
+    read = {"ledger": as_json(ledger), "now": now, "budgets": ledger.view(tenants, now)}
     put_json(out / "accounts.json", {"object": item, **read})
 
 
@@ -182,3 +206,29 @@ async def write_archive(out: Path) -> None:
         paths = (path for path in folder.rglob("*") if path.is_file())
         files = {str(path.relative_to(folder)): base64.b64encode(path.read_bytes()).decode() for path in paths}
     put_json(out / "archive.json", {"files": files, "request": request, "first": trees.TILE, "size": size})
+
+
+async def write_keys(out: Path) -> None:
+    """Write the Secret with the private keys, a log that one has signed, and a receipt. The keys are all zeros."""
+    key = ed25519.Ed25519PrivateKey.from_private_bytes(bytes(32))
+    with tempfile.TemporaryDirectory() as temporary:
+        folder = Path(temporary, "log")
+        integrator, journal = integrations.Integrator(folder, key), journals.Journal.open(folder, "w", durable=False)
+        await journal.append(records.policy(hashlib.sha256(POLICY.encode()).hexdigest(), POLICY, NOW))
+        journal.close()
+        integrator.step(NOW)
+        integrator.close()
+        paths = (path for path in folder.rglob("*") if path.is_file())
+        files = {str(path.relative_to(folder)): base64.b64encode(path.read_bytes()).decode() for path in paths}
+        async with live.cluster(Path(temporary), "") as home:
+            await create_config_maps(home)
+            secret = key_stores.Secret(home.api, SPACE, "muster-gateway-keys")
+            await secret.add(private_keys._named(key) | {private_keys.RECEIPTS: b"0" * 64})
+            config = Config(policy="", audit=str(folder), run_folder=temporary, keys_secret=secret.name)
+            await private_keys.PrivateKeys(config, home.api).load()
+            item = home.server.store.get("secrets", SPACE, secret.name)
+        issuer = receipts.Receipts(private_keys.receipts_key(state_files.read(Path(temporary), "keys")))
+    decision = {name: name for name in receipts.SIGNED} | {"slot": str(open_requests.slot(NOW))}
+    put_json(
+        out / "keys.json", {"object": item, "files": files, "decision": decision, "receipt": issuer.issue(decision)}
+    )

@@ -99,7 +99,7 @@ async def write_routes(out: Path) -> None:
         "driver": sorted([route.resource.canonical, route.method] for route in probes),
         "evaluations": listed(evaluations.Evaluations(None).routes()),
         "operations": listed(operations.app(None, None).routes),
-        "scaler": listed(room_metrics.RoomMetrics(None).app().routes),
+        "scaler": listed(room_metrics.RoomMetrics(None, None).app().routes),
         "webhooks": listed(webhooks.Webhooks(None).routes()),
     }
     routes = {"routes": listed(served[0].routes), "openapi": schema, "others": others}

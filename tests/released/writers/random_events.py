@@ -312,3 +312,16 @@ def autoscaler_events(dice: random.Random, machine: decision_machine.Machine, st
             yield events.NodeSupplyChanged(node_supplies.NodeSupply())
         case _:
             yield from resumable_events(dice, machine, step)
+
+
+def recovery_events(dice: random.Random, machine: decision_machine.Machine, step: int) -> Iterator[events.Event]:
+    """Yield the events of one moment. Gangs that were evicted or have lost a node take turns with the others."""
+    job = stateful.gang(f"g{step}", {"pair": 2}, tenant="ml")
+    match step % 20:
+        case 6:
+            yield events.RecoveryChanged(job.name, (machine.scoring.topology.nodes[0].name,), job)
+            yield events.GangSubmitted(job, evictions=2)
+        case 18:
+            yield events.RecoveryChanged(f"g{step - 12}")
+        case _:
+            yield from autoscaler_events(dice, machine, step)
