@@ -58,8 +58,8 @@ class GpuAccounts:
         False until the pods are known, and while the replica stops, when nobody would read its metrics any more.
     tenants : set of str
         The tenants of all policies so far. Each exchange merges them with those in the ledger.
-    unsigned_until : float or None
-        That of the ledger; None until the ledger has been read.
+    has_read_ledger : bool
+        Whether `tenants` includes those that other replicas know.
     """
 
     registry: prometheus_client.CollectorRegistry
@@ -72,7 +72,7 @@ class GpuAccounts:
     store: ledger_stores.Store | None = None
     may_charge: bool = True
     tenants: set[str] = field(default_factory=set)
-    unsigned_until: float | None = None
+    has_read_ledger: bool = False
     _metrics: account_metrics.AccountMetrics = field(init=False)
     _own: ledger_stores.File = field(init=False)
     _former: budgets.Budgets = field(init=False)
@@ -166,7 +166,7 @@ class GpuAccounts:
     def _changed(self, data: bytes, now: float, spec: PolicySpec) -> bytes | None:
         """Return a stored ledger with what this replica has to add, None if that is nothing."""
         ledger = ledgers.decode(data)
-        self._known, self.unsigned_until = data, ledger.unsigned_until
+        self._known, self.has_read_ledger = data, True
         self.tenants.update(ledger.tenants)
         last_batch, written = ledger.writers.get(self.writer, ("", float("-inf")))
         if self._sent is not None and self._sent.name == last_batch:  # only the answer to the write was lost
@@ -193,11 +193,6 @@ class GpuAccounts:
         self._metrics.charged(self._charged, spec)
         self._metrics.lost(self._lost)
         self._known, self._sent, self._counted, self._charged, self._lost = data, None, [], [], open_requests.Losses()
-
-    @property
-    def has_read_ledger(self) -> bool:
-        """Whether `tenants` includes those that other replicas know."""
-        return self.unsigned_until is not None
 
     def _show(self, now: float, spec: PolicySpec) -> None:
         """Publish the last known ledger, with what it still lacks of this replica."""

@@ -69,8 +69,8 @@ class Ledger(msgspec.Struct):
         After an outage, nothing is charged until the other replicas have had time to add what they have heard.
     tenants : list of str
         The tenants of all policies so far. Their pods stay private after they have been removed from the policy.
-    unsigned_until : float or None
-        See `receipts.Receipts`. A replica of 0.7.0 drops this field when it writes, which is how `decode` notices it.
+    unsigned_until : float
+        Only replicas of 0.8.0 read it. Without it, they would accept reports that have no receipt.
     """
 
     version: int = VERSION
@@ -85,7 +85,7 @@ class Ledger(msgspec.Struct):
     requests: open_requests.OpenRequests = msgspec.field(default_factory=open_requests.OpenRequests)
     reported: reported_requests.ReportedRequests = msgspec.field(default_factory=reported_requests.ReportedRequests)
     tenants: list[str] = []
-    unsigned_until: float | None = None
+    unsigned_until: float = 0.0
 
     def add(
         self,
@@ -222,6 +222,4 @@ def decode(data: bytes) -> Ledger:
         raise ValueError(f"the ledger is damaged: {error}") from None
     if ledger.version != VERSION:
         raise ValueError(f"the ledger has version {ledger.version}, which is not known")
-    if ledger.unsigned_until is None:
-        ledger.unsigned_until = max((when + WRITER_TIMEOUT_S for _, when in ledger.writers.values()), default=0.0)
     return ledger

@@ -22,9 +22,6 @@ SIGNED = ("decision", "tenant", "pool", "slot", "input", "ticket")
 VALID_S = 7 * 86_400.0
 """The end of a request that takes longer is not charged. The ledger remembers reported requests for as long."""
 
-UNSIGNED_S = 600.0
-"""How long the requests that a replica of 0.7.0 has allowed may take to end after it has stopped."""
-
 
 class Serial(NamedTuple):
     """Identifies a receipt by the worker process that issued it, and by its number there."""
@@ -41,12 +38,9 @@ class Receipts:
     ----------
     key : bytes
         Empty until the keeper has published it, which it does before it starts a worker.
-    unsigned_until : float
-        Until when a replica that issues no receipts may have allowed requests, in a rolling upgrade from 0.7.0.
     """
 
     key: bytes = field(default=b"", repr=False)
-    unsigned_until: float = 0.0
     _issuer: str = field(default_factory=lambda: secrets.token_hex(6))
     _issued: int = 0
 
@@ -57,10 +51,7 @@ class Receipts:
         return f"{serial}.{self._signature(serial, metadata)}"
 
     def verify(self, receipt: str, metadata: Mapping[str, str], now: float) -> Serial | None:
-        """Return the serial of an authorised request, which is empty if it needs no receipt. Return None for any other."""
-        if not receipt:
-            is_earlier = 0 < open_requests.parse_slot(metadata["slot"]) <= open_requests.slot(self.unsigned_until)
-            return Serial() if is_earlier and now < self.unsigned_until + UNSIGNED_S else None
+        """Return the serial of an authorised request, or None for any other."""
         serial, _, signature = receipt.rpartition(".")
         if not self.key or not hmac.compare_digest(signature.encode(), self._signature(serial, metadata).encode()):
             return None

@@ -166,8 +166,6 @@ class Keeper:
 
     def _publish_accounts(self, budgets: Mapping[str, Any], now: float) -> None:
         self.publish("budgets", budgets, now)
-        if self.accounts.unsigned_until:
-            self.publish("unsigned", self.accounts.unsigned_until, now)
         self._publish_tenants(now)
 
     def _publish_tenants(self, now: float) -> None:

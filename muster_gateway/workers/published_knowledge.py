@@ -76,15 +76,11 @@ class PublishedKnowledge:
             "approvals": self._take_approvals,
             "budgets": self.known.budgets,
             "keys": self._take_private_keys,
-            "unsigned": self._take_unsigned,
             "tenants": self._take_tenants,
         }
 
     def _take_private_keys(self, value: dict[str, str]) -> None:
         self.known.receipts.key = private_keys.receipts_key(value)
-
-    def _take_unsigned(self, until: float) -> None:
-        self.known.receipts.unsigned_until = until
 
     def _take_tenants(self, names: list[str]) -> None:
         self._remembered_tenants = frozenset(names)

@@ -14,7 +14,7 @@ import orjson
 
 from scheduler.common import files
 
-type Topic = Literal["policy", "trust", "endpoints", "pods", "approvals", "budgets", "tenants", "keys", "unsigned"]
+type Topic = Literal["policy", "trust", "endpoints", "pods", "approvals", "budgets", "tenants", "keys"]
 
 type Stamp = tuple[int, int]
 

@@ -36,7 +36,7 @@ def entry(host="10.0.0.1", status=200, hint=None, key=KEY, **decision):
     return logged
 
 
-async def recorded(*entries, unsigned_until=0.0):
+async def recorded(*entries):
     async def stream():
         for logged in entries:
             message = access_log_pb2.StreamAccessLogsMessage()
@@ -44,9 +44,7 @@ async def recorded(*entries, unsigned_until=0.0):
             yield message
 
     requests = []
-    await access_logs.AccessLogs(requests.extend, receipts.Receipts(KEY, unsigned_until)).StreamAccessLogs(
-        stream(), None
-    )
+    await access_logs.AccessLogs(requests.extend, receipts.Receipts(KEY)).StreamAccessLogs(stream(), None)
     return requests
 
 
@@ -179,14 +177,3 @@ async def test_a_receipt_counts_only_with_its_own_number_key_and_age():
     receipt = renumbered.common_properties.metadata.filter_metadata["envoy.filters.http.ext_authz"].fields["receipt"]
     receipt.string_value = receipt.string_value.replace(".0.", ".1.")
     assert await recorded(renumbered, entry(key=b"another"), entry(key=b""), entry(slot=expired)) == []
-
-
-@pytest.mark.parametrize(
-    ("allowed_ago", "stopped_ago", "counts"),
-    [(5, -30, True), (500, 400, True), (5, 60, False), (900, receipts.UNSIGNED_S + 1, False)],
-)
-async def test_a_report_needs_no_receipt_only_shortly_after_an_upgrade(allowed_ago, stopped_ago, counts):
-    now = time.time()
-    slot = str(open_requests.slot(now - allowed_ago))
-    requests = await recorded(entry(receipt="", slot=slot), entry(key=b"another"), unsigned_until=now - stopped_ago)
-    assert len(requests) == counts

@@ -1,7 +1,6 @@
 """Accounts add up with any number of replicas, whoever hears of a request and whatever fails."""
 
 import asyncio
-import base64
 import os
 import shutil
 import tempfile
@@ -282,18 +281,3 @@ def test_a_full_table_of_reported_requests_gives_up_the_oldest_gaps_and_no_repor
         reports = [served_requests.Report(*numbered(number)) for number in numbers]
         assert [report.number for report in table.add(reports, NOW)] == new
     assert table.issuers["worker"].lengths == [0, 20]
-
-
-@stored.having("gateway/accounts.json")
-async def test_only_the_write_of_an_earlier_release_lets_reports_without_a_receipt_count(release, tmp_path) -> None:
-    site, was = Replicas(tmp_path), stored.load("gateway/accounts.json", release)
-    replica = site.start("new")
-    for after in (0, 20):
-        await replica.exchange(NOW + after, spec())
-    assert replica.unsigned_until == 0
-    site.store.data = base64.b64decode(was["object"]["binaryData"][ledger_stores.KEY])
-    for after in (20, 40, 60):
-        await replica.exchange(was["now"] + after, spec())
-    assert (
-        replica.unsigned_until == max(when for _, when in was["ledger"]["writers"].values()) + ledgers.WRITER_TIMEOUT_S
-    )
