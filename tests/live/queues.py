@@ -12,7 +12,9 @@ from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.controller.kueue import admission_check
 from scheduler.core.model import names
+from scheduler.programs.installation import kueue_releases
 from tests.live import sites, teams, work
+from tests.testbed import versions
 from tests.testbed.controllers import kueue, manifests
 
 GPU = "nvidia.com/gpu"
@@ -27,13 +29,24 @@ IN_ONE_RACK = {"kueue.x-k8s.io/podset-required-topology": work.RACK}
 RECIPE = sites.ROOT / "deploy" / "kueue" / "configuration.yaml"
 
 
-def start_kueue(site: sites.Site, device_class: str = "", frameworks: Sequence[str] = sites.FRAMEWORKS) -> None:
+def start_kueue(
+    site: sites.Site,
+    device_class: str = "",
+    frameworks: Sequence[str] = sites.FRAMEWORKS,
+    *,
+    without_gates: bool = False,
+) -> None:
     """Start Kueue with Muster's check, in the place of one that runs. Not to be called in an event loop.
 
     `device_class` is the one whose claims Muster makes of nvidia.com/gpu. It is "" for the device plugin, with which Kueue
-    keeps its defaults.
+    keeps its defaults. Otherwise it gets the feature gates that `doctor` advises for flavors with a topology, unless it
+    is to run `without_gates`.
     """
     recipe = yaml.safe_load(RECIPE.read_text().replace("gpu.muster.dev", device_class))
+    if device_class and not without_gates:
+        release = kueue_releases.find_known_release(f"kueue:{versions.locked('controllers', 'sigs.k8s.io/kueue')}")
+        assert release, "add the testbed's release of Kueue to kueue_releases"
+        recipe["featureGates"] = dict.fromkeys(kueue_releases.gates_to_turn_off(release), False)
     site.home.parts.stop("kueue")
     kueue.start(site.home, frameworks=frameworks, settings=recipe if device_class else {"resources": {}})
     asyncio.run(_apply(site, sites.manifest("kueue.yaml")))

@@ -32,8 +32,9 @@ def obstacle(workload: kueue.Workload, cache: caches.ClusterCache) -> str:
         if defaults.claim_class(resource, ""):
             return (
                 f"Kueue's topology-aware scheduling uses only nodes with {resource} in their allocatable, but the "
-                "pods will have claims instead. Turn off Kueue's feature gate TopologyAwareScheduling, so that "
-                f"Muster's admission check enforces the topology instead; {MANUAL}"
+                "pods will have claims instead. Use a ResourceFlavor without a topologyName, and Muster's topology "
+                "annotations. Alternatively, turn off TopologyAwareScheduling together with the other feature gates "
+                f"that kubectl muster doctor lists; {MANUAL}"
             )
     unmapped, uncovered = _UNMAPPED.findall(workload.refusal), set(_UNCOVERED.findall(workload.refusal)) - asked
     for resource, target in sorted(cache.options.claimed.items()):

@@ -9,37 +9,30 @@ from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import names, plugin_resources
 from scheduler.inputs.objects.kueue import RETRY
-from scheduler.programs.installation import connections, device_protection, findings, kueue_bypass
+from scheduler.programs.installation import connections, device_protection, findings, kueue_bypass, kueue_releases
 from scheduler.programs.installation.findings import Finding
+from scheduler.programs.installation.kueue_releases import TOPOLOGY_GATE
 
 GROUP = "kueue.x-k8s.io"
-GATE = "TopologyAwareScheduling"
-NEED_GATE = (
-    "TASFailedNodeReplacement",
-    "TASFailedNodeReplacementFailFast",
-    "TASHandleOverlappingFlavors",
-    "TASMultiLayerTopology",
-    "TASProfileMixed",
-    "TASRecomputeAssignmentWithinSchedulingCycle",
-    "TASReplaceNodeOnNodeTaints",
-    "TASReplaceNodeOnPodTermination",
-)
-"""The feature gates that are on by default, and with which Kueue 0.19.2 does not start unless `GATE` is on too."""
-
 FILE = "controller_manager_config.yaml"
-REMEDY = "merge deploy/kueue/configuration.yaml into Kueue's configuration: docs/reference/kueue.md"
+MANUAL = "see docs/reference/kueue.md"
+MERGE = "merge deploy/kueue/configuration.yaml into Kueue's configuration"
+WITHOUT_TOPOLOGY = "use ResourceFlavors without a topologyName, and Muster's topology annotations"
 
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """The relevant Kueue settings: whether topology-aware scheduling is on, and each DeviceClass's quota resource.
+    """The relevant settings of Kueue. `counted_as` has the quota resource of each DeviceClass."""
 
-    `left_on` has those of `NEED_GATE` that are on although `GATE` is off.
-    """
-
-    by_topology: bool
+    image: str
     counted_as: Mapping[str, str]
-    left_on: tuple[str, ...] = ()
+    gates_off: frozenset[str]
+    has_gates_in_two_places: bool
+
+    @property
+    def release(self) -> kueue_releases.Release | None:
+        """Kueue's release, if Muster knows its feature gates."""
+        return kueue_releases.find_known_release(self.image)
 
 
 async def examine(api: client.Client, namespace: str) -> list[Finding]:
@@ -100,9 +93,8 @@ async def _of_check(api: client.Client, namespace: str, queues: Sequence[JsonObj
 def _findings(
     queues: Sequence[JsonObject], flavors: Sequence[JsonObject], claimed: Mapping[str, str], kueue: Configuration | None
 ) -> Iterator[Finding]:
-    if kueue and kueue.left_on:
-        gates = ", ".join(kueue.left_on)
-        yield Finding("kueue", "warn", f"Kueue 0.19.1 and later do not start with {GATE} off and {gates} on", REMEDY)
+    if kueue:
+        yield from _of_gates(kueue)
     with_topology = {item["metadata"]["name"] for item in flavors if (item.get("spec") or {}).get("topologyName")}
     by_resource: dict[str, set[str]] = {}
     for group in (group for queue in queues for group in queue["spec"].get("resourceGroups") or ()):
@@ -112,44 +104,89 @@ def _findings(
         yield _finding(resource, used & with_topology, claimed.get(resource, ""), kueue)
 
 
+def _of_gates(kueue: Configuration) -> Iterator[Finding]:
+    """Yield what keeps Kueue's release from starting with its feature gates, or that the release is unknown."""
+    if kueue.has_gates_in_two_places:
+        observation = "Kueue does not start with feature gates both on its command line and in its configuration"
+        yield Finding("kueue", "fail", observation, "move them all to one of the two places")
+    release, off = kueue.release, kueue.gates_off
+    if release is None:
+        known = ", ".join(f"{each._replace(patch=0)} to {each}" for each in kueue_releases.NEWEST)
+        observation = f"its feature gates were not checked: {kueue.image} is not a release that Muster knows ({known})"
+        if TOPOLOGY_GATE in off:
+            remedy = (
+                "if Kueue does not start, its log names the gates to change. To need no feature gates, "
+                f"{WITHOUT_TOPOLOGY}; {MANUAL}"
+            )
+            yield Finding("kueue", "warn", observation, remedy)
+        else:
+            yield Finding("kueue", "ok", observation)
+        return
+    needed = kueue_releases.gates_to_turn_off(release) if TOPOLOGY_GATE in off else []
+    if left_on := ", ".join(gate for gate in needed if gate not in off):
+        observation = f"Kueue {release} does not start with {TOPOLOGY_GATE} off and {left_on} on"
+        yield Finding("kueue", "fail", observation, f"turn these feature gates off too; {MANUAL}")
+    remove = f"remove them from Kueue's feature gates; {MANUAL}"
+    if locked := ", ".join(sorted(off & kueue_releases.locked_gates(release))):
+        yield Finding("kueue", "fail", f"Kueue {release} does not start with these locked gates off: {locked}", remove)
+    if needed and (early := ", ".join(sorted(off & kueue_releases.gates_of_later_releases(release)))):
+        observation = f"Kueue {release} does not need these gates off, and does not start if it lacks one: {early}"
+        yield Finding("kueue", "warn", observation, remove)
+
+
 def _finding(resource: str, with_topology: set[str], device_class: str, kueue: Configuration | None) -> Finding:
     """Check that Kueue can admit and count a resource once it becomes claims. `device_class` is "" if it does not yet."""
-    blocked = bool(with_topology) and (kueue is None or kueue.by_topology)
+    blocked = bool(with_topology) and (kueue is None or TOPOLOGY_GATE not in kueue.gates_off)
     counted_as = kueue.counted_as if kueue else {}
     mapped = counted_as.get(device_class) == resource if device_class else resource in counted_as.values()
     gaps = [f"ResourceFlavors with a topology admit nothing ({findings.some(with_topology)})"] if blocked else []
     gaps += [] if mapped else ["queued Deployments and plain pods do not count against its quota"]
     if not gaps:
         return Finding("kueue", "ok", f"all kinds of workload count against one quota of {resource}")
+    steps = ([] if mapped else [MERGE]) + ([_advise_on_topology(kueue.release if kueue else None)] if blocked else [])
+    remedy = "; ".join([*steps, MANUAL])
     unread = "" if kueue else "unless Kueue's configuration (which could not be read) handles this, "
     if not device_class:
         observation = f"its queues for {resource} work on the device plugin; without it, {unread}{', and '.join(gaps)}"
-        return Finding("kueue", "ok", observation, f"before you set extendedResources or remove the plugin, {REMEDY}")
+        return Finding("kueue", "ok", observation, f"before you set extendedResources or remove the plugin, {remedy}")
     observation = f"{resource} becomes claims of {device_class}, so {unread}{', and '.join(gaps)}"
-    return Finding("kueue", "fail" if blocked and kueue else "warn", observation, REMEDY)
+    return Finding("kueue", "fail" if blocked and kueue else "warn", observation, remedy)
+
+
+def _advise_on_topology(release: kueue_releases.Release | None) -> str:
+    if release is None:
+        return f"{WITHOUT_TOPOLOGY}, or turn off Kueue's feature gate {TOPOLOGY_GATE} and all gates that depend on it"
+    gates = ",".join(f"{gate}=false" for gate in kueue_releases.gates_to_turn_off(release))
+    return f"{WITHOUT_TOPOLOGY}, or give Kueue {release} the feature gates {gates}"
 
 
 async def _configuration(api: client.Client) -> Configuration | None:
-    """Read Kueue's settings from its pod's arguments and mounted ConfigMap, or return None on failure."""
+    """Read Kueue's settings from its pod's arguments and mounted ConfigMap, or return None on failure.
+
+    The newest pod counts, because the previous release keeps running while the pod of an upgrade fails to start.
+    """
     try:
-        for pod in await _pods(api, "kueue"):
+        pods = await _pods(api, "kueue")
+        for pod in sorted(pods, key=lambda pod: pod["metadata"]["creationTimestamp"], reverse=True):
             for volume in (volume for volume in pod["spec"].get("volumes") or () if "configMap" in volume):
                 path = paths.of("v1", "configmaps", pod["metadata"]["namespace"], volume["configMap"]["name"])
                 if text := ((await api.get(path)).get("data") or {}).get(FILE):
-                    return _read(yaml.safe_load(text), _option(pod, "--feature-gates"))
+                    return _read(yaml.safe_load(text), pod)
     except (*errors.FAILED, yaml.YAMLError, AttributeError, KeyError, TypeError):
         return None
     return None
 
 
-def _read(document: JsonObject, gates: Sequence[str]) -> Configuration:
-    off = {gate.removesuffix("=false") for gate in gates if gate.endswith("=false")}
-    off |= {gate for gate, is_on in (document.get("featureGates") or {}).items() if is_on is False}
+def _read(document: JsonObject, pod: JsonObject) -> Configuration:
+    on_command_line, in_file = _option(pod, "--feature-gates"), document.get("featureGates")
+    settings = (gate.partition("=") for gate in on_command_line)
+    off = {gate.strip() for gate, _, value in settings if value.strip().lower() in ("false", "f", "0")}
+    off |= {gate for gate, is_on in (in_file or {}).items() if is_on is False}
     mappings = (document.get("resources") or {}).get("deviceClassMappings") or ()
     counted_as = {name: each["name"] for each in mappings for name in each["deviceClassNames"]}
-    return Configuration(
-        GATE not in off, counted_as, tuple(gate for gate in NEED_GATE if GATE in off and gate not in off)
-    )
+    # A service mesh may have put its own container first.
+    manager = min(pod["spec"]["containers"], key=lambda container: container["name"] != "manager")
+    return Configuration(manager["image"], counted_as, frozenset(off), bool(on_command_line) and in_file is not None)
 
 
 async def _pods(api: client.Client, name: str, namespace: str = "") -> list[JsonObject]:

@@ -31,9 +31,9 @@ def site(set_up_cluster: clusters.Cluster) -> Iterator[sites.Site]:
 
 
 @functools.lru_cache(maxsize=1)
-def run_kueue(site: sites.Site, device_class: str) -> None:
+def run_kueue(site: sites.Site, device_class: str, without_gates: bool = False) -> None:
     """Start Kueue, unless it runs with this configuration."""
-    queues.start_kueue(site, device_class, FRAMEWORKS)
+    queues.start_kueue(site, device_class, FRAMEWORKS, without_gates=without_gates)
 
 
 @pytest.fixture
@@ -44,6 +44,11 @@ def unchanged_kueue(site: sites.Site) -> None:
 @pytest.fixture
 def configured_kueue(site: sites.Site) -> None:
     run_kueue(site, CLASS)
+
+
+@pytest.fixture
+def kueue_without_gates(site: sites.Site) -> None:
+    run_kueue(site, CLASS, without_gates=True)
 
 
 @pytest.fixture
@@ -89,10 +94,24 @@ async def test_workloads_that_an_unchanged_kueue_can_never_admit_get_the_remedy(
 ) -> None:
     await queues.create(team, 32, ALL_NODES)
     await team.apply(job("train", 1, 4), deployment("serve", 1))
-    await team.event_note("Job/train", "WorkloadInadmissible", "Turn off Kueue's feature gate TopologyAwareScheduling")
+    await team.event_note("Job/train", "WorkloadInadmissible", "Use a ResourceFlavor without a topologyName")
     [pod] = await team.until(team.pods)
     mapping = f"{{name: {queues.GPU}, deviceClassNames: [{CLASS}]}}"
     await team.event_note(f"Pod/{pod['metadata']['name']}", "WorkloadInadmissible", mapping)
+
+
+async def test_a_flavor_without_a_topology_needs_no_feature_gates(kueue_without_gates: None, team: teams.Team) -> None:
+    await queues.create(team, 28)
+    in_one_rack = {"muster.dev/required-level": work.RACK}
+    await team.apply(job("wide", 3, 8, in_one_rack))
+    await status_of(team, "wide", "no rack can hold")
+    await team.delete(work.BATCH, "jobs", "wide")
+
+    await team.apply(job("train", 2, 8, in_one_rack))
+    assert len(await team.racks((await team.bound(2)).values())) == 1
+    await team.apply(deployment("serve", 3))
+    await team.bound(3)
+    assert await queues.used_gpus(team) == 19
 
 
 async def test_all_kinds_share_one_quota_and_keep_their_topology(configured_kueue: None, team: teams.Team) -> None:
