@@ -49,7 +49,7 @@ MANIFESTS: dict[str, tuple[str, dict[str, Any]]] = {
         f"scheduler/{name}.yaml": (f"scheduler/{name}.yaml", WITH_FILES)
         for name in (
             *("crd", "document-crds", "rbac", "readers", "service", "disruption", "network"),
-            *("webhook", "certificates", "ownership", "kueue", "suspension", "driver-upgrades"),
+            *("webhook", "certificates", "ownership", "kueue", "suspension", "planned-rank", "driver-upgrades"),
         )
     },
     # These manifests have no observer.

@@ -218,7 +218,7 @@ suspendJobs: true
 # Whether to refuse GPU pods of managed namespaces that bypass the queue, for example with `nodeName` or by losing their
 # gate. `auto`: Muster's webhook refuses them if the cluster has quotas, time limits or reservations. `true`: a
 # ValidatingAdmissionPolicy always refuses them, even with `gate: policy` and while Muster is down. `false`: such pods
-# are not refused.
+# are not refused. Unless this is `false`, only Muster and administrators may add the annotation `muster.dev/planned-rank`.
 protectQueue: auto
 
 # Extended resources that the webhook turns into claims in managed namespaces, each with its DeviceClass. Manifests

@@ -11,6 +11,7 @@ resources:
   - rbac.yaml
   - metrics-role.yaml
   - suspension.yaml
+  - planned-rank.yaml
   - extended-resources.yaml
   - readers.yaml
   - deployment.yaml

@@ -38,9 +38,8 @@ def apply_effects(ctx: Context, decided: Sequence[effects.Effect], now: float) -
     last_decision, has_started = ctx.machine.decision_count, any(isinstance(each, effects.Start) for each in decided)
     for turn, effect in enumerate(_with_victims(decided)):
         if isinstance(effect, effects.EvictPods) and effect.reason.rule.untracked:
-            yield EvictUntracked(
-                [pod for pod in map(ctx.cache.pod_of, effect.pods) if pod and not pod.node], effect.reason
-            )
+            present, spares_bound = filter(None, map(ctx.cache.pod_of, effect.pods)), effect.reason.rule.spares_bound
+            yield EvictUntracked([pod for pod in present if not (spares_bound and pod.node)], effect.reason)
             continue
         gang = ctx.registry.gangs.get(effect.gang.name)
         if isinstance(effect, effects.EvictPods) and effect.reason.rule.by_force:

@@ -353,6 +353,26 @@ class Eviction(Enum):
     Remedy: Raise the tenant's `nominal` quota or its `borrowingLimit`. Apply pods without a controller again.
     """
 
+    OTHER_SCHEDULER_OVER_LIMIT = (
+        "OtherSchedulerOverLimit",
+        EvictionRule(
+            "they name another gang scheduler, and their tenant is using more GPUs than its limit allows",
+            pods_event="GangEvicted",
+            pod_condition="this pod bypassed Muster's queue, and its tenant is using more GPUs than its limit allows",
+            pods_message="pods are being evicted, because {why}; use default-scheduler to queue them: {names}",
+            in_metric=False,
+            uses_budget=False,
+            caps_grace=True,
+            untracked=True,
+            spares_bound=False,
+        ),
+    )
+    """The pods were created in a managed namespace with the `schedulerName` of another gang scheduler, for example while
+    Muster was down, and took their tenant above its limit. Muster evicts the newest such gangs, each as a whole.
+
+    Remedy: Set `schedulerName` to `default-scheduler`, so that the pods wait in the queue, or raise the tenant's limit.
+    """
+
     PARTLY_STARTED = (
         "PartlyStarted",
         EvictionRule("it started without Muster with too few pods to work, and its other pods cannot start"),

@@ -46,8 +46,10 @@ class EvictionRule:
     with_companions : bool
         Whether a gang's pods without devices, such as its launcher, are evicted with it.
     untracked : bool
-        Whether the pods are pending and belong to no tracked gang. Their controllers get the Event, whose message may
-        contain only `{names}` and `{why}`.
+        Whether the pods belong to no tracked gang. Their controllers get the Event, whose message may contain only
+        `{names}` and `{why}`.
+    spares_bound : bool
+        With `untracked`, whether only pending pods are evicted, and one that has been bound meanwhile stays.
     by_force : bool
         Whether the pods are deleted without waiting for their kubelet. Their gang may have ended.
     """
@@ -71,4 +73,5 @@ class EvictionRule:
     for_capacity: bool = False
     with_companions: bool = True
     untracked: bool = False
+    spares_bound: bool = True
     by_force: bool = False

@@ -16,6 +16,9 @@ from scheduler.inputs.workloads import operators
 NON_GPU_DEVICE_CLASSES = ("nic.muster.dev", "accelerator.muster.dev")
 """The DeviceClasses of Muster's driver whose devices do not need the GPU driver."""
 
+MIRROR_POD = "kubernetes.io/config.mirror"
+"""The annotation of a static pod. A user gains nothing by forging it, unlike an owner: no kubelet starts such a pod."""
+
 
 def requests_muster_devices(spec: claims.Spec, cache: caches.ClusterCache) -> bool | None:
     """Return whether a claim requests devices that Muster allocates, or None if that depends on a missing DeviceClass."""
@@ -123,8 +126,22 @@ def is_managed_device_plugin_pod(pod: pods.Pod, cache: caches.ClusterCache) -> b
 
 
 def was_created_in_managed_namespace(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
-    """Return whether a pod was created in a namespace that was already managed. Static pods belong to their kubelet."""
-    if not cache.managed(pod.namespace) or pod.scheduler in OTHER_SCHEDULERS or pod.owner.kind == "Node":
+    """Return whether a pod that names no other gang scheduler was created in a namespace that was already managed."""
+    return pod.scheduler not in OTHER_SCHEDULERS and _is_newer_than_managed_label(pod, cache)
+
+
+def has_bypassed_queue_with_other_scheduler(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+    """Return whether a running pod names another gang scheduler, although its namespace was already managed.
+
+    Muster does not adopt such a pod, but its tenant's limit applies to it.
+    """
+    is_running = bool(pod.node) and not (pod.ungated or pod.finished)
+    return pod.scheduler in OTHER_SCHEDULERS and is_running and _is_newer_than_managed_label(pod, cache)
+
+
+def _is_newer_than_managed_label(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+    """Return whether a pod's namespace was managed when the pod was created. Static pods belong to their kubelet."""
+    if not cache.managed(pod.namespace) or MIRROR_POD in pod.annotations:
         return False
     labels: namespaces.Labels = cache.store["namespaces"]["", pod.namespace]
     since = cache.admission.managed_since.get(labels.uid)

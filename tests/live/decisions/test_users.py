@@ -91,6 +91,7 @@ async def refused(who: teams.Team) -> set[str]:
         "schedulerName": pod("new", schedulerName="volcano"),
         "nodeName without GPUs": pod("new", 0, nodeName="any"),
         "plain": pod("new"),
+        "copied plan": pod("new") | {"metadata": {"name": "new", "annotations": {names.PLANNED_RANK: "0"}}},
     }
     changed = {
         "gate": {"spec": {"schedulingGates": None}},
@@ -126,10 +127,13 @@ async def test_the_queue_cannot_be_bypassed_while_there_is_something_to_enforce(
         team.site.stop_muster()
         try:
             await are_refused()
+            await manifests.apply(team.api, sites.manifest("planned-rank.yaml"))
+            await are_refused("plan", "copied plan")
             await manifests.apply(team.api, sites.manifest("queue-policy.yaml"))
-            await are_refused(*bypasses)
+            await are_refused(*bypasses, "copied plan")
             assert not await refused(team)
         finally:
+            team.site.home.kubectl("delete", "--ignore-not-found", "-f", str(sites.DEPLOY / "planned-rank.yaml"))
             team.site.start_muster("--preempt=execute", "--max-grace-s=1")
         try:
             template = {"metadata": {"labels": {"app": "agent"}}, "spec": pod("agent", 1)["spec"]}

@@ -3,10 +3,10 @@
 Running pods are adopted as gangs, so a reclaim or a time limit needs nothing special. Only a tenant's limit is otherwise
 enforced before the start alone. Pending pods cannot be gated any more: `missed_pods` has their controllers replace
 them, and those without such a controller are dealt with here. So is a gang that has started below its minimum, which
-Muster would never have allowed.
+Muster would never have allowed. The pods of another gang scheduler are not adopted, and only the limit applies to them.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from typing import NamedTuple
 
 from scheduler.controller.lifecycle.context import Context
@@ -35,7 +35,7 @@ class PodsToEvict(NamedTuple):
 def find_queue_bypassing_pods_to_evict(ctx: Context, adopted_pod_uids: Iterable[str]) -> list[PodsToEvict]:
     """Return the pods that must be evicted because they have bypassed the queue: pending pods first, then running ones.
 
-    Running pods are only considered in the gangs of the pods whose UIDs are in `adopted_pod_uids`.
+    Of the adopted gangs, only those of the pods whose UIDs are in `adopted_pod_uids` are considered.
     """
     trial, keys = ctx.machine.ledger.what_if_copy(), {ctx.cache.plans.holders.get(uid, "") for uid in adopted_pod_uids}
     adopted_gangs = [
@@ -56,27 +56,72 @@ def find_queue_bypassing_pods_to_evict(ctx: Context, adopted_pod_uids: Iterable[
         )
     ]
     bypassed = {gang.key: own for gang in adopted_gangs if (own := _pods_that_bypassed_queue(ctx, gang))}
-    for placed in ctx.machine.placed_gangs if bypassed else ():
-        if placed.gang.name not in partial and (
-            ranks := _ranks_of_terminating_pods(ctx, ctx.registry.gangs.get(placed.gang.name))
-        ):
-            trial.adjust_usage_by_gang(gangs.subset_by_ranks(placed.gang_with_allocated_pods_only(), ranks), -1)
+    foreign = {unit.gang.name: unit for unit in _gangs_of_other_schedulers(ctx) if unit.exceeds_limit(trial)}
+    if bypassed or foreign:
+        _uncharge_ending_pods(ctx, trial, partial)
 
     def eviction_order(key: str) -> tuple[bool, str, str]:
         """A gang that Muster has started goes last: its new pods may only replace lost ones."""
+        if key in foreign:
+            return True, pods.newest_created(_pods_of(ctx, foreign[key].pods)), key
         is_placed = any(pod.ungated for pod in ctx.registry.gangs[key].pods)
         return not is_placed, pods.newest_created(bypassed[key].values()), key
 
     parts = [
         part
-        for key in sorted(bypassed, key=eviction_order, reverse=True)
-        for part in _eviction_candidates(ctx, key, bypassed[key])
+        for key in sorted((*bypassed, *foreign), key=eviction_order, reverse=True)
+        for part in ([foreign[key]] if key in foreign else _eviction_candidates(ctx, key, bypassed[key]))
     ]
     chosen: dict[str, list[str]] = {}
     for part in exceeded_limits.choose_and_uncharge_victims(trial, parts):
         chosen.setdefault(part.gang.name, []).extend(part.pods)
-    running = [_eviction_of_pods_or_whole_gang(ctx, ctx.registry.gangs[key], uids) for key, uids in chosen.items()]
+    running = [
+        _eviction_of_other_schedulers_gang(ctx, foreign[key])
+        if key in foreign
+        else _eviction_of_pods_or_whole_gang(ctx, ctx.registry.gangs[key], uids)
+        for key, uids in chosen.items()
+    ]
     return [*_find_pending_pods_over_quota(ctx, trial, {each.tenant for each in running}), *idle, *running]
+
+
+def _uncharge_ending_pods(ctx: Context, what_if_ledger: quotas.Ledger, uncharged_gangs: Container[str]) -> None:
+    """Subtract the pods that are terminating or being evicted, and those that are only charged for their replacements."""
+    for placed in ctx.machine.placed_gangs:
+        name = placed.gang.name
+        if name not in uncharged_gangs and (ranks := _ranks_of_terminating_pods(ctx, ctx.registry.gangs.get(name))):
+            what_if_ledger.adjust_usage_by_gang(
+                gangs.subset_by_ranks(placed.gang_with_allocated_pods_only(), ranks), -1
+            )
+    for name in ctx.services.vacancies.keys() & ctx.services.bypassing.keys():
+        if (gang := ctx.machine.gang_history.find_untracked_gang(name)) is not None:
+            what_if_ledger.adjust_usage_by_gang(gang, -1)
+
+
+def _gangs_of_other_schedulers(ctx: Context) -> Iterator[EvictionUnit]:
+    """Yield the running pods that bypassed the queue with another gang scheduler, gang by gang, so that no half remains."""
+    found: dict[str, list[tuple[gangs.Gang, list[pods.Pod]]]] = {}
+    for name in sorted(ctx.services.bypassing.keys() - ctx.services.vacancies.keys()):
+        members = _pods_of(ctx, ctx.services.bypassing[name])
+        charged = ctx.machine.gang_history.find_untracked_gang(name)
+        if (
+            charged
+            and members
+            and all(ownership.has_bypassed_queue_with_other_scheduler(pod, ctx.cache) for pod in members)
+        ):
+            identity = ctx.cache.gang_of(members[0])
+            found.setdefault(identity.key if identity else name, []).append((charged, members))
+    for parts in found.values():
+        first, *peers = (charged for charged, _ in parts)
+        yield EvictionUnit(first, tuple(pod.uid for _, members in parts for pod in members), peers=tuple(peers))
+
+
+def _eviction_of_other_schedulers_gang(ctx: Context, unit: EvictionUnit) -> PodsToEvict:
+    eviction = events.EvictionRequested(unit.gang.name, effects.Eviction.OTHER_SCHEDULER_OVER_LIMIT, pods=unit.pods)
+    return PodsToEvict(unit.gang.tenant, _pods_of(ctx, unit.pods), eviction)
+
+
+def _pods_of(ctx: Context, uids: Iterable[str]) -> list[pods.Pod]:
+    return [pod for uid in uids if (pod := ctx.cache.pod_of(uid))]
 
 
 def _has_started_below_minimum(ctx: Context, gang: TrackedGang) -> bool:

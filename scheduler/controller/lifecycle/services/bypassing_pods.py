@@ -1,6 +1,6 @@
 """Counts the running pods of managed namespaces that are older than the namespace's label, or belong to another scheduler.
 
-They stay foreign pods, which Muster never evicts. A hidden gang charges them to their tenant, and makes them replicas of
+They stay foreign pods, which Muster never preempts. A hidden gang charges them to their tenant, and makes them replicas of
 their service. The devices that a replica leaves behind when it grows elsewhere are reserved like those of such pods.
 """
 
@@ -59,7 +59,8 @@ def count(ctx: Context, name: str, changed: Sequence[pods.Pod], now: float) -> S
         yield Decide(events.GangHidden(gang, holders, ran_s))
     yield from _release(ctx, name)
     ctx.services.bypassing[name] = {pod.uid: pod for pod in members}
-    return gang if exceeds else None
+    # `bypassed_limits` has a warning of its own for the pods that it evicts.
+    return gang if exceeds and not ownership.has_bypassed_queue_with_other_scheduler(members[0], ctx.cache) else None
 
 
 def reserve_former_place(

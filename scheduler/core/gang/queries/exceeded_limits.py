@@ -8,11 +8,22 @@ from scheduler.core.model import gangs
 
 
 class EvictionUnit(NamedTuple):
-    """Pods of a running gang that can only be evicted together. If they are `optional`, the others keep working."""
+    """Pods of a running gang that can only be evicted together. If they are `optional`, the others keep working.
+
+    The pods of another scheduler's gang are charged one by one, as `gang` and `peers`.
+    """
 
     gang: gangs.Gang
     pods: tuple[str, ...]
     optional: bool = False
+    peers: tuple[gangs.Gang, ...] = ()
+
+    def adjust_usage(self, ledger: quotas.Ledger, sign: int) -> None:
+        for gang in (self.gang, *self.peers):
+            ledger.adjust_usage_by_gang(gang, sign)
+
+    def exceeds_limit(self, ledger: quotas.Ledger) -> bool:
+        return any(contributes_to_exceeded_limit(ledger, gang) for gang in (self.gang, *self.peers))
 
 
 def choose_and_uncharge_victims(
@@ -25,14 +36,14 @@ def choose_and_uncharge_victims(
     """
     chosen = []
     for part in ordered_candidates:
-        if contributes_to_exceeded_limit(scratch_ledger, part.gang):
-            scratch_ledger.adjust_usage_by_gang(part.gang, -1)
+        if part.exceeds_limit(scratch_ledger):
+            part.adjust_usage(scratch_ledger, -1)
             chosen.append(part)
     needed, ended = list[EvictionUnit](), set[str]()
     for part in reversed(chosen):
-        scratch_ledger.adjust_usage_by_gang(part.gang, +1)
-        if part.gang.name in ended or contributes_to_exceeded_limit(scratch_ledger, part.gang):
-            scratch_ledger.adjust_usage_by_gang(part.gang, -1)
+        part.adjust_usage(scratch_ledger, +1)
+        if part.gang.name in ended or part.exceeds_limit(scratch_ledger):
+            part.adjust_usage(scratch_ledger, -1)
             needed.append(part)
             if not part.optional:
                 ended.add(part.gang.name)

@@ -35,7 +35,8 @@ class LimitUpdates:
     def review(self, adopted: Collection[str], now: float) -> None:
         """Warn and evict if that is due. `adopted` has the UIDs of the gangs' pods that Muster has not placed."""
         core = self.core
-        if not (adopted or (core.machine.ledger.quotas and core.machine.disruptions.competitors)):
+        has_untracked = core.machine.disruptions.competitors or core.services.bypassing
+        if not (adopted or (core.machine.ledger.quotas and has_untracked)):
             self.next_due, self._evict_at = math.inf, {}
             return
         if now < self.next_due < math.inf:
