@@ -73,7 +73,7 @@ async def running_cluster(folder: Path, fleet: str, given: dict[str, Any]) -> As
     quotas = QUOTAS if settings.pop("quotas", False) else {}
     owned = settings.pop("owned", False)
     if quotas:
-        tenants = [{"name": name, "nominal": count} for name, count in quotas.items()]
+        tenants = [{"name": name, "namespaces": ["*"], "nominal": count} for name, count in quotas.items()]
         document = {"apiVersion": "muster.dev/v1alpha1", "kind": "Quotas", "spec": {"tenants": tenants}}
         settings["quotas"] = str(folder / "quotas.yaml")
         Path(settings["quotas"]).write_text(yaml.safe_dump(document))

@@ -13,7 +13,8 @@ from scheduler.core.model.causes import Cause
 from scheduler.inputs.workloads import gang_specs, operators
 
 wording.define(
-    UnknownTenant="--quotas names no tenant {tenant}: add it there, or choose another with the label " + names.TENANT,
+    UnknownTenant="--quotas names no tenant {tenant}: add it there, or list this namespace in another tenant's "
+    "namespaces and choose that one with the label " + names.TENANT,
 )
 
 OUTRANKED_REASONS = reasons.SHORTAGES | {

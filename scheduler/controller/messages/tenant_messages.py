@@ -64,7 +64,7 @@ WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the argu
     BehindUnusedQuota=lambda rival: f"{_borrows_first(rival)}, because that parent tenant has unused quota",
     TenantLabelIgnored=lambda label, namespace, tenant: (
         f"it counts against tenant {tenant}, because no Tenant {label} lists the namespace {namespace}: add the "
-        f"namespace to that Tenant's spec.namespaces, or remove the label {names.TENANT}"
+        f"namespace to that tenant's namespaces, or remove the label {names.TENANT}"
     ),
     UnknownParent="the parent {parent} of tenant {tenant} is not a Tenant object: create it, or change spec.parent",
     ParentCycle=lambda names: f"the parents form a cycle, {' -> '.join(names)}: change one spec.parent",

@@ -415,7 +415,7 @@ TENANT = "muster.dev/tenant"
 """The tenant that a gang counts against, in quotas and metrics. If a pod does not have this label, Muster uses the
 label of the pod's namespace. If the namespace has none either, the tenant has the same name as the namespace. The
 webhook writes the resulting tenant on the pod. A workload can choose a Tenant other than that of its namespace only if
-the Tenant's `spec.namespaces` allows it.
+the Tenant's `spec.namespaces` allows it. A tenant of the Quotas file has the field `namespaces` for that.
 
 Kind: label
 Object: Namespace, workload or Pod

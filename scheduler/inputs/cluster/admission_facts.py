@@ -19,7 +19,7 @@ class AdmissionFacts:
     with_quota : frozenset of str
         The tenants that have a quota.
     tenant_namespaces : Mapping of tenant to tuple of str
-        For each Tenant object, the namespaces whose pods may use it.
+        For each Tenant object and each tenant of the quota file, the namespaces whose pods may use it.
     adds_tolerations : bool
         Whether the API server was found to run the ExtendedResourceToleration admission plugin.
     unmade : dict of key to str

@@ -758,17 +758,13 @@ class ClusterCache:
     def may_name(self, namespace: str, tenant: str) -> bool:
         """Return whether pods in a namespace are allowed to run under the given tenant.
 
-        Once there are Tenant objects, an undefined name would get a fair share of its own. A tenant of the quota file
-        lists no namespaces, so only a namespace without a quota of its own may name it.
+        Once any tenant is defined, by an object or in the quota file, an undefined name is not allowed, because it would
+        get a fair share of its own.
         """
         self.admission.note_asked(namespace, tenant)
-        objects = self.admission.tenant_namespaces
-        allowed = objects.get(tenant)
-        if allowed is None:
-            with_quota, own = self.admission.with_quota, self.tenant(namespace)
-            if tenant in with_quota or self.admission.has_unread_quota_file:
-                return own == tenant or not (own in with_quota or own in objects)
-            return not objects
+        defined = self.admission.tenant_namespaces
+        if (allowed := defined.get(tenant)) is None:
+            return self.admission.has_unread_quota_file or not defined
         return namespace in allowed or "*" in allowed
 
 

@@ -1,7 +1,8 @@
 """Parses the ``Quotas`` document, which gives each tenant's GPU quota to the live scheduler and to replays."""
 
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated, Literal, NamedTuple
 
 import pydantic
 
@@ -20,11 +21,12 @@ class _Frozen(pydantic.BaseModel):
 
 
 class Tenant(_Frozen):
-    """A tenant's guaranteed GPUs (`nominal`), and how many more it may borrow."""
+    """A tenant's guaranteed GPUs (`nominal`), how many more it may borrow, and which other namespaces may select it."""
 
     name: Annotated[str, pydantic.Field(min_length=1)]
     nominal: Count
     borrow: Count = 0
+    namespaces: tuple[Annotated[str, pydantic.Field(min_length=1)], ...] = ()
 
 
 class QuotaSpec(_Frozen):
@@ -41,6 +43,13 @@ class Quotas(_Frozen):
     spec: QuotaSpec
 
 
+class QuotaFile(NamedTuple):
+    """A valid document: the quotas for the decision machine, and by tenant the namespaces whose pods may select it."""
+
+    quotas: tuple[queue_config.Quota, ...]
+    namespaces: Mapping[str, tuple[str, ...]]
+
+
 def read(path: Path, error: type[bad_input.BadInput] = QuotaError) -> tuple[queue_config.Quota, ...]:
     """Read a quota document.
 
@@ -53,11 +62,17 @@ def read(path: Path, error: type[bad_input.BadInput] = QuotaError) -> tuple[queu
 
 
 def checked(source: document.Document) -> tuple[queue_config.Quota, ...]:
-    """Validate a Quotas document and return its quotas. Raise `BadInput` if it is invalid or lists a tenant twice."""
+    """Return only the quotas of a document, as a replay needs them. Its jobs have their tenants already."""
+    return parse(source).quotas
+
+
+def parse(source: document.Document) -> QuotaFile:
+    """Validate a Quotas document. Raise `BadInput` if it is invalid or lists a tenant twice."""
     tenants = source.check(Quotas).spec.tenants
     seen: set[str] = set()
     for row, tenant in enumerate(tenants):
         if tenant.name in seen:
             raise source.fault(("spec", "tenants", row, "name"), "the tenant has two quotas", tenant.name)
         seen.add(tenant.name)
-    return tuple(queue_config.Quota(tenant.name, tenant.nominal, tenant.borrow) for tenant in tenants)
+    quotas = tuple(queue_config.Quota(tenant.name, tenant.nominal, tenant.borrow) for tenant in tenants)
+    return QuotaFile(quotas, {tenant.name: tenant.namespaces for tenant in tenants})

@@ -172,7 +172,7 @@ def test_a_pod_that_waits_for_a_newer_one_keeps_no_quota(tmp_path: Path, monkeyp
 @pytest.mark.parametrize("leads", [True, False], ids=["watched", "between-leaders"])
 @pytest.mark.parametrize(
     "heir",
-    [("x", "b", 1, 2), ("xo", "b", 3, 4), ("x", "unnamed", 0, 2), ("xo", "b", 4, 4), ("xo", "a", 4, 4)],
+    [("x", "b", 1, 2), ("xo", "b", 3, 4), ("x", "default", 0, 2), ("xo", "b", 4, 4), ("xo", "a", 4, 4)],
 )
 def test_an_heir_counts_for_its_tenant_and_is_notified_if_that_exceeds_the_quota(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, heir: tuple[str, str, int, int], leads: bool
@@ -213,7 +213,7 @@ async def test_a_claim_counts_for_the_tenant_that_its_pods_name_while_it_passes_
     def marked(pod: dict[str, Any]) -> dict[str, Any]:
         return pod | {"metadata": pod["metadata"] | {"labels": {mark: "team"}}}
 
-    spec = {"tenants": [{"name": "team", "nominal": 8}]}
+    spec = {"tenants": [{"name": "team", "namespaces": ["*"], "nominal": 8}]}
     (tmp_path / "quotas.yaml").write_text(json.dumps({"apiVersion": names.API_VERSION, "kind": "Quotas", "spec": spec}))
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
         await share(home)

@@ -53,8 +53,10 @@ async def built(case: Case, folder: Path) -> AsyncIterator[Site]:
         await _install(home, case)
         await _furnish(home, case, hosts)
         quotas = folder / "quotas.yaml"
-        others = "{name: earlier, nominal: 32}, {name: guest, nominal: 0, borrow: 32}"
-        tenants = f"[{others}, {{name: research, nominal: {case.quota}, borrow: 0}}]"
+        others = (
+            "{name: earlier, namespaces: ['*'], nominal: 32}, {name: guest, namespaces: ['*'], nominal: 0, borrow: 32}"
+        )
+        tenants = f"[{others}, {{name: research, namespaces: ['*'], nominal: {case.quota}, borrow: 0}}]"
         quotas.write_text(f"apiVersion: {names.API_VERSION}\nkind: Quotas\nspec: {{tenants: {tenants}}}\n")
         await home.start(port=asker.port, preempt="execute", quotas=str(quotas) if case.quota else "")
         for number, (node, template) in enumerate(case.running):

@@ -613,7 +613,7 @@ def test_a_pod_group_that_gets_no_pods_without_volcano_is_told_so(lived: Play) -
 def test_what_is_non_preemptible_in_the_words_of_kai_borrows_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, queue: str
 ) -> None:
-    tenants = [{"name": name, "nominal": 16, "borrow": 16} for name in "ab"]
+    tenants = [{"name": name, "namespaces": ["*"], "nominal": 16, "borrow": 16} for name in "ab"]
     quotas = tmp_path / "tenants.yaml"
     quotas.write_text(json.dumps({"apiVersion": names.API_VERSION, "kind": "Quotas", "spec": {"tenants": tenants}}))
 

@@ -117,9 +117,9 @@ def test_the_owner_of_a_quota_learns_which_borrower_stays(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, idle: int, size: int, named: bool
 ) -> None:
     tenants = [
-        {"name": "a", "nominal": 8, "borrow": 8},
-        {"name": "b", "nominal": 8 * size},
-        {"name": "c", "nominal": idle},
+        {"name": "a", "namespaces": ["*"], "nominal": 8, "borrow": 8},
+        {"name": "b", "namespaces": ["*"], "nominal": 8 * size},
+        {"name": "c", "namespaces": ["*"], "nominal": idle},
     ]
     quotas = tmp_path / "own.yaml"
     quotas.write_text(yaml.safe_dump({"apiVersion": names.API_VERSION, "kind": "Quotas", "spec": {"tenants": tenants}}))

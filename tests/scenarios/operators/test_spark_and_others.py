@@ -16,7 +16,7 @@ from tests.support.scenarios import message, running_pods
 
 
 async def with_quota(cluster, tmp_path, gpus):
-    tenants = f"[{{name: team, nominal: {gpus}, borrow: 0}}]"
+    tenants = f"[{{name: team, namespaces: [default], nominal: {gpus}, borrow: 0}}]"
     (tmp_path / "own.yaml").write_text(f"apiVersion: muster.dev/v1alpha1\nkind: Quotas\nspec: {{tenants: {tenants}}}\n")
     cluster.settings["quotas"] = str(tmp_path / "own.yaml")
     await serve(cluster, VOLCANO)

@@ -233,7 +233,7 @@ def test_an_installation_that_charged_already_keeps_that_charge():
 
 
 def test_an_installation_with_a_quota_file_keeps_its_charge_if_it_keeps_the_setting(tmp_path):
-    listed = [{"name": "genomics", "nominal": 16}]
+    listed = [{"name": "genomics", "namespaces": ["default"], "nominal": 16}]
     document = {"apiVersion": names.API_VERSION, "kind": "Quotas", "spec": {"tenants": listed}}
     (tmp_path / "quotas.yaml").write_text(json.dumps(document))
 

@@ -28,7 +28,10 @@ def live(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Live:
     def run(play: Play, nodes: int, tenants: dict[str, tuple[int, int]] | None = None, **given: Any) -> None:
         async def with_quotas(cluster: mock_clusters.MockCluster) -> None:
             if tenants:
-                rows = [{"name": name, "nominal": own, "borrow": more} for name, (own, more) in tenants.items()]
+                rows = [
+                    {"name": name, "namespaces": ["*"], "nominal": own, "borrow": more}
+                    for name, (own, more) in tenants.items()
+                ]
                 document = {"apiVersion": names.API_VERSION, "kind": "Quotas", "spec": {"tenants": rows}}
                 (tmp_path / "tenants.yaml").write_text(yaml.safe_dump(document))
                 cluster.settings["quotas"] = str(tmp_path / "tenants.yaml")

@@ -26,7 +26,9 @@ def pod(cluster, name, gang, gpus, cpu, node=""):
 @pytest.fixture
 def lived(tmp_path, monkeypatch):
     quotas = tmp_path / "own.yaml"
-    tenants = "[{name: owner, nominal: 24}, {name: guest, nominal: 0, borrow: 24}]"
+    tenants = (
+        "[{name: owner, namespaces: ['*'], nominal: 24}, {name: guest, namespaces: ['*'], nominal: 0, borrow: 24}]"
+    )
     quotas.write_text(f"apiVersion: muster.dev/v1alpha1\nkind: Quotas\nspec: {{tenants: {tenants}}}\n")
 
     def live_with(play, nodes):

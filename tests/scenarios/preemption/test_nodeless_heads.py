@@ -21,7 +21,7 @@ def test_nobody_leaves_and_the_head_shows_to_autoscalers(tmp_path, monkeypatch, 
     async def play(cluster):
         gang = "own" if cause == "reclaim" else "x"
         if cause == "reclaim":
-            tenants = "[{name: owner, nominal: 24}, {name: guest, nominal: 0, borrow: 24}]"
+            tenants = "[{name: owner, namespaces: ['*'], nominal: 24}, {name: guest, namespaces: ['*'], nominal: 0, borrow: 24}]"
             (tmp_path / "own.yaml").write_text(
                 f"apiVersion: muster.dev/v1alpha1\nkind: Quotas\nspec: {{tenants: {tenants}}}\n"
             )

@@ -149,7 +149,7 @@ def test_they_give_back_quota(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tenant: str, size: int, stay: str
 ) -> None:
     quotas = tmp_path / "own.yaml"
-    tenants = "[{name: a, nominal: 8, borrow: 24}, {name: b, nominal: 24}]"
+    tenants = "[{name: a, namespaces: ['*'], nominal: 8, borrow: 24}, {name: b, namespaces: ['*'], nominal: 24}]"
     quotas.write_text(f"{{apiVersion: muster.dev/v1alpha1, kind: Quotas, spec: {{tenants: {tenants}}}}}")
 
     async def play(cluster: mock_clusters.MockCluster) -> None:

@@ -17,7 +17,7 @@ from tests.testbed.fleet import nodes, presets
 QUOTAS = """
 apiVersion: muster.dev/v1alpha1
 kind: Quotas
-spec: {tenants: [{name: research, nominal: 8}, {name: serving, nominal: 64}]}
+spec: {tenants: [{name: research, namespaces: [default], nominal: 8}, {name: serving, namespaces: [default], nominal: 64}]}
 """
 
 

@@ -372,7 +372,7 @@ class Term:
         )
 
     def _machine(self, compiled: fleet.Compiled) -> decision_machine.Machine:
-        queue = queue_settings.of(self.config, self.documents.file(quotas.KIND) or ())
+        queue = queue_settings.of(self.config, quotas.content(self.documents).quotas)
         if self._charge and self._loop:
             queue = self._charge.record.applied(queue, self._loop.clock())
         return decision_machine.Machine(compiled.scoring, queue)
