@@ -15,7 +15,7 @@ from scheduler.common.apiserver import served_versions, timestamps, watch
 from scheduler.controller.documents import files
 from scheduler.core.model import names
 from scheduler.programs.service import app, config
-from scheduler.programs.service.replica import forecast_workers, forecasts, run_time_records
+from scheduler.programs.service.replica import forecast_workers, forecasts, saved_state
 from tests.support import live
 from tests.testbed import embedded
 from tests.testbed.embedded import failure, watches
@@ -108,7 +108,7 @@ class MockCluster:
         """Create what the chart has for the scheduler."""
         self.create("namespaces", {"metadata": {"name": config.Config().namespace}})
         kind = self.target("configmaps").kind
-        for name in (run_time_records.NAME, files.RECORD):
+        for name in (saved_state.NAME, files.RECORD):
             kept = {"metadata": {"name": name, "namespace": config.Config().namespace}}
             self.server.objects.create(Target(kind, config.Config().namespace), kept, "town")
 

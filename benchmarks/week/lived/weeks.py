@@ -42,7 +42,7 @@ SLOWED_S = {
     "programs.service.replica.lost_records.LOOK_S": 3600,
     "programs.service.replica.missed_pods.LOOK_S": 3600,
     "programs.service.replica.node_autoscalers.REFRESH_S": demand.DAY_S,
-    "programs.service.replica.run_time_records.REST_S": 600,
+    "programs.service.replica.saved_state.REST_S": 600,
     "programs.service.replica.webhook_probes.PROBE_S": demand.DAY_S,
     "programs.service.loop.capacity_offers.AGAIN_S": 800,
     "programs.service.loop.capacity_offers.BEHIND_S": 800,

@@ -100,7 +100,7 @@ class Files:
         for file in self.by_kind.values():
             await file.reread()
         refused = [file for file in self.by_kind.values() if file.problem]
-        recorded = await self._recorded(api) if refused else {}
+        recorded = (await self._recorded(fenced_client.FencedClient(api, 0)) or {}) if refused else {}
         for file in refused:
             with contextlib.suppress(KeyError, bad_input.BadInput):
                 text = recorded[file.kind.option]
@@ -112,11 +112,11 @@ class Files:
         self, changed: Callable[[interfaces.Kind[Any]], None], leader: fenced_client.FencedClient | None
     ) -> None:
         """Poll the files and call `changed` for each new version. A leader also saves the accepted texts to the ConfigMap."""
-        written = await self._recorded(leader.api) if leader else {}
+        written = await self._recorded(leader) if leader else {}
         failure = ""
-        while self.by_kind or written:  # also clears the entries of files that are no longer configured
+        while self.by_kind or written != {}:  # also clears the entries of files that are no longer configured
             wanted = self._record()
-            if leader and wanted != written:
+            if leader and written is not None and wanted != written:
                 try:
                     await leader.patch(self._path(), {"data": dict.fromkeys(written) | wanted})
                     written = wanted
@@ -125,6 +125,8 @@ class Files:
                         failure = str(error)
                         log.warning("accepted documents not recorded", configmap=RECORD, problem=failure)
             await asyncio.sleep(REREAD_S)
+            if leader and written is None:
+                written = await self._recorded(leader)
             for kind, file in self.by_kind.items():
                 if await file.reread():
                     changed(kind)
@@ -133,12 +135,13 @@ class Files:
         texts = {kind.option: file.text or "" for kind, file in self.by_kind.items()}
         return texts | {kind.option + PROBLEM: file.problem for kind, file in self.by_kind.items() if file.problem}
 
-    async def _recorded(self, api: client.Client) -> dict[str, str]:
+    async def _recorded(self, api: fenced_client.FencedClient) -> dict[str, str] | None:
+        """Return the ConfigMap's entries, or None if it can't be read."""
         try:
             return dict((await errors.ignore_not_found(api.get(self._path())) or {}).get("data") or {})
         except errors.FAILED as error:
             log.warning("accepted documents not read", configmap=RECORD, problem=str(error))
-            return {}
+            return None
 
     def _path(self) -> str:
         return paths.of("v1", "configmaps", self.namespace, RECORD)

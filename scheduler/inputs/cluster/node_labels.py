@@ -52,7 +52,7 @@ class NodeLabels:
         node = nodes.read(item)
         before = self.known(node.name)
         had = self.describing(before) if before else self.recorded.get(fingerprint(node), ())
-        missing = _missing_labels(dict(had), dict(node.labels))
+        missing = missing_labels(dict(had), dict(node.labels))
         if not missing:
             return node
         return replace(node, labels=tuple(sorted((*node.labels, *missing.items()))), missing_labels=frozenset(missing))
@@ -91,7 +91,8 @@ def fingerprint(node: nodes.Node) -> str:
     return hashlib.sha256(f"{node.name}/{node.uid}".encode()).hexdigest()[:12]
 
 
-def _missing_labels(had: Mapping[str, str], has: Mapping[str, str]) -> dict[str, str]:
+def missing_labels(had: Mapping[str, str], has: Mapping[str, str]) -> dict[str, str]:
+    """Return the labels that a node has lost, and that no new value has outdated."""
     outdated = WITH_PRODUCT if plugin_resources.NVIDIA_PRODUCT in has else frozenset()
     if any(has[key] != had.get(key) for key in PRODUCTS.intersection(has) if has[key]):
         outdated = PRODUCTS | WITH_PRODUCT

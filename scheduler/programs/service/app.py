@@ -179,8 +179,8 @@ class Scheduler:
     async def _term(self, number: int, leads: Callable[[], bool] = fenced_client.always_leader) -> None:
         """Run until leadership changes or this is cancelled: as the leader if `number` is positive, otherwise as a standby.
 
-        After an exception, and to try quarantined objects again, a new term begins with a new cache. It keeps the Lease,
-        because another replica would have to find the same objects first.
+        After an exception, to try quarantined objects again, and to restore saved state that was read late, a new term
+        begins with a new cache. It keeps the Lease, because another replica would have to find the same objects first.
         """
         while True:
             term = self._new_term(number, leads)
@@ -194,7 +194,7 @@ class Scheduler:
                 if number and self.config.leader_elect and self.errors.in_a_row[defects.TERM] >= MOST_FAILURES:
                     raise elections.Resigned("its terms keep failing") from None
             else:
-                if not term.retries:
+                if not term.repeats:
                     return
                 self._standby = None
                 for suspect in term.retries:
@@ -231,7 +231,8 @@ class Scheduler:
             self.live = True
             self.leading = number > 0
             self._answers.reset()
-            self._standby = None if number else loop
+            # Without the saved labels, a standby's nodes may lack some.
+            self._standby = None if number or term.saved.may_lack_entries else loop
             if standby is None:
                 heap.settle()  # the previous term's state has only now become garbage
             else:

@@ -8,7 +8,7 @@ import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.core.model import names, plugin_resources
-from scheduler.programs.service.replica import run_time_records
+from scheduler.programs.service.replica import saved_state
 from tests.live import sites, teams, work
 from tests.support import live
 from tests.testbed import fixtures
@@ -116,7 +116,7 @@ async def test_teams_get_nodes_beside_a_lending_limit_and_evict_nobody(team: tea
 async def test_unlent_gpus_of_fixed_nodes_stop_no_purchase(team: teams.Team) -> None:
     """The limit applies only until Karpenter has added a node, so Muster must forget the earlier tests."""
     team.site.stop_muster()
-    team.site.home.kubectl("patch", "configmap", run_time_records.NAME, "-n", sites.SPACE, "-p", '{"data": null}')
+    team.site.home.kubectl("patch", "configmap", saved_state.NAME, "-n", sites.SPACE, "-p", '{"data": null}')
     team.site.start_muster(*OPTIONS)
     await set_up(team, vision={"nominal": 32}, notebooks={"nominal": 8, "lendingLimit": 0})
     await add_fixed_nodes(team, 2)

@@ -15,7 +15,7 @@ from scheduler.endpoints import server
 from scheduler.endpoints.webhook import webhook
 from scheduler.inputs.cluster import caches, ownership
 from scheduler.programs.service import config
-from scheduler.programs.service.replica import run_time_records, usage_records
+from scheduler.programs.service.replica import saved_state, usage_records
 from tests.live import sites
 from tests.testbed import clusters
 from tests.testbed.machine import process
@@ -182,7 +182,7 @@ def test_the_lease_that_may_be_taken_is_the_one_that_is_taken() -> None:
     named = {rule["resources"][0]: rule["resourceNames"] for rule in role["rules"] if "resourceNames" in rule}
     assert named == {
         "leases": [settings().lease],
-        "configmaps": [run_time_records.NAME, files.RECORD, usage_records.NAME],
+        "configmaps": [saved_state.NAME, files.RECORD, usage_records.NAME],
     }
     made = [item["metadata"] for item in manifest("rbac.yaml") if item["kind"] == "ConfigMap"]
     assert [(each["name"], each["namespace"]) for each in made] == [(name, SPACE) for name in named["configmaps"]]

@@ -18,7 +18,7 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.controller.documents import registry
 from scheduler.core.model import names
 from scheduler.inputs.workloads import operators
-from scheduler.programs.service.replica import run_time_records, webhook_probes
+from scheduler.programs.service.replica import run_time_records, saved_state, webhook_probes
 from tests.live import sites, teams, work
 from tests.patience import patient
 from tests.testbed import audit, clusters, fixtures
@@ -118,7 +118,7 @@ async def test_every_call_is_allowed_and_every_right_is_used(team: teams.Team) -
         await evicted(team)
         await documents_accepted(team)
         await team.empty()
-        await team.until(lambda: run_times_written(team), within_s=run_time_records.REST_S + 30)
+        await team.until(lambda: run_times_written(team), within_s=saved_state.REST_S + 30)
         await team.until(lambda: webhook_probed(team), within_s=2 * webhook_probes.PROBE_S)
     finally:  # a step that failed most likely lacked a right: that is what has to be told
         calls = list(_audit(team).calls())
@@ -159,8 +159,8 @@ async def webhook_probed(team: teams.Team) -> bool:
 
 async def run_times_written(team: teams.Team) -> bool:
     """Return whether the leader has noted how long gangs ran, which it does once a minute."""
-    item = await team.api.get(paths.of("v1", "configmaps", sites.SPACE, run_time_records.NAME))
-    return run_time_records.KEY in (item.get("data") or {})
+    item = await team.api.get(paths.of("v1", "configmaps", sites.SPACE, saved_state.NAME))
+    return run_time_records.RUNS.key in (item.get("data") or {})
 
 
 def refused(call: audit.Call) -> bool:

@@ -10,6 +10,7 @@ import yaml
 
 from dra_driver.claim_lifecycle import imex_channels
 from scheduler.common.apiserver import errors, timestamps
+from scheduler.controller.writer import fenced_client
 from scheduler.core.gang import events
 from scheduler.core.model import (
     gangs,
@@ -18,7 +19,7 @@ from scheduler.core.model import (
 )
 from scheduler.inputs import policies
 from scheduler.inputs.objects import pod_health
-from scheduler.programs.service.replica import run_time_records, usage_records
+from scheduler.programs.service.replica import saved_state, usage_records
 from scheduler.programs.service.replica.activity import pauses
 from tests.released.writers.files import NOW, put_json
 from tests.support import clocks, episodes, invariants, live, mock_clusters, scenarios
@@ -137,7 +138,7 @@ def write_configured(out: Path) -> None:
 async def write_run_times(out: Path) -> None:
     """Keep what a leader writes into its ConfigMap after some gangs have ended."""
     with pytest.MonkeyPatch.context() as patched, tempfile.TemporaryDirectory() as folder:
-        patched.setattr(run_time_records, "REST_S", 0.05)
+        patched.setattr(saved_state, "REST_S", 0.05)
         async with live.cluster(Path(folder), "hgx-h100=1") as home:
             await create_config_maps(home, "muster-run-times")
             await home.start()
@@ -180,7 +181,8 @@ async def run_and_fail(out: Path, folder: Path) -> None:
         cluster.patch("pods", cluster.pods("tune")[0]["metadata"]["name"], failed, "status")
         cluster.end("tune")
         loop.send(events.PreemptionPaused("default/job-small", "default/job-urgent"))
-        keeper = asyncio.create_task(pauses.keep(cluster.home.api, SPACE, loop, {}))
+        saved = await saved_state.SavedState.read(fenced_client.FencedClient(cluster.home.api, 1), SPACE)
+        keeper = asyncio.create_task(pauses.keep(saved, loop))
         await asyncio.sleep(120)
         keeper.cancel()
         await cluster.home.stop()

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from scheduler.core.model import plugin_resources
-from scheduler.programs.service.replica import label_records, run_time_records
+from scheduler.programs.service.replica import label_records, saved_state
 from tests.scenarios.device_plugin.plugin_clusters import all_gated, fleet, gang
 from tests.support import live, scenarios
 
@@ -149,11 +149,11 @@ def test_a_damaged_record_is_written_anew(tmp_path, monkeypatch, text):
     async def play(cluster):
         records = cluster.within("muster-system")
         await await_record()
-        records.patch("configmaps", run_time_records.NAME, {"data": {label_records.KEY: text}})
+        records.patch("configmaps", saved_state.NAME, {"data": {label_records.ENTRY.key: text}})
         await cluster.restart()
         await asyncio.sleep(5)
         [labels] = label_records.decode(
-            records.get("configmaps", run_time_records.NAME)["data"][label_records.KEY]
+            records.get("configmaps", saved_state.NAME)["data"][label_records.ENTRY.key]
         ).values()
         assert PRODUCT in dict(labels)
 

@@ -17,7 +17,7 @@ import pytest
 from scheduler.controller.lifecycle import adoptions, takeovers
 from scheduler.core.model import names
 from scheduler.kubectl import controls
-from scheduler.programs.service.replica import run_time_records
+from scheduler.programs.service.replica import saved_state
 from tests.scenarios.differential import cases, node_pools, sites
 from tests.scenarios.differential.cases import Workload
 from tests.scenarios.differential.node_pools import name_of
@@ -166,7 +166,7 @@ async def play(history: list[Change], restarts: bool, site: sites.Site) -> list[
 
 def outcomes_of(history: list[Change], restarts: bool) -> list[dict[str, tuple[int, int]]]:
     # A new leader forgets the runs since the last save, and these leaders last less than the usual minute.
-    with mock.patch.object(run_time_records, "REST_S", 1.0):
+    with mock.patch.object(saved_state, "REST_S", 1.0):
         return sites.run(functools.partial(play, history, restarts), NODES, preempt="execute", **cases.RECOVERING)
 
 

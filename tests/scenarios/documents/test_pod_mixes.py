@@ -6,14 +6,15 @@ import json
 import msgspec
 import pytest
 
+from scheduler.common.apiserver import paths
 from scheduler.core.model import gangs, requests
 from scheduler.core.placement import learned_mixes
 from scheduler.programs.service.loop import mix_updates
-from scheduler.programs.service.replica import pod_mixes, run_time_records
+from scheduler.programs.service.replica import pod_mixes, saved_state
 from scheduler.record import journals, replays
 from tests.support import mock_clusters, scenarios
 
-RECORD = "configmaps", "muster-system", run_time_records.NAME
+RECORD = "configmaps", "muster-system", saved_state.NAME
 
 
 async def submit(cluster, name, gpus, size=1, **more):
@@ -29,7 +30,7 @@ def learned(cluster):
 
 
 async def restart_with(cluster, content):
-    await cluster.home.api.patch(pod_mixes._path("muster-system"), {"data": {pod_mixes.KEY: content}})
+    await cluster.home.api.patch(paths.of("v1", *RECORD), {"data": {pod_mixes.ENTRY.key: content}})
     await cluster.restart()
     await asyncio.sleep(4)
 
@@ -59,16 +60,18 @@ def test_the_next_leader_continues_the_mix_and_counts_each_gang_once(tmp_path, m
         await submit(cluster, "runs", 2)
         await submit(cluster, "waits", 4, size=2)
         cluster.end("ended")
-        await asyncio.sleep(run_time_records.REST_S)
+        await asyncio.sleep(saved_state.REST_S)
         await submit(cluster, "unsaved", 3)
         await cluster.restart()
-        await asyncio.sleep(run_time_records.REST_S + 5)
+        await asyncio.sleep(saved_state.REST_S + 5)
         assert learned(cluster) == {1: 1, 2: 1, 3: 1, 4: 2}
         assert cluster.home.scheduler.loop.core.mixes.learner.submissions == 4
 
-        await cluster.home.api.patch(pod_mixes._path("muster-system"), {"data": {pod_mixes.KEY: "{}"}})
-        await asyncio.sleep(2 * run_time_records.REST_S)
-        assert cluster.store.get(*RECORD)["data"][pod_mixes.KEY] == "{}", "nothing is written without a submission"
+        await cluster.home.api.patch(paths.of("v1", *RECORD), {"data": {pod_mixes.ENTRY.key: "{}"}})
+        await asyncio.sleep(2 * saved_state.REST_S)
+        assert cluster.store.get(*RECORD)["data"][pod_mixes.ENTRY.key] == "{}", (
+            "nothing is written without a submission"
+        )
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1@device-plugin")
 

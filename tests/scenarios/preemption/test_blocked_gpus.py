@@ -7,7 +7,7 @@ import pytest
 
 from scheduler.core.model import names
 from scheduler.endpoints.explain import explain_gangs
-from scheduler.programs.service.replica import charge_records, run_time_records
+from scheduler.programs.service.replica import charge_records, saved_state
 from tests.scenarios.differential import node_pools, sites
 from tests.support import live, scenarios
 
@@ -188,7 +188,7 @@ async def upgrade(site, **settings):
     """Replace the scheduler as if it had been 0.7.0, which did not record its charge."""
     await site.cluster.home.stop()
     site.cluster.within("muster-system").patch(
-        "configmaps", run_time_records.NAME, {"data": {charge_records.KEY: None}}
+        "configmaps", saved_state.NAME, {"data": {charge_records.ENTRY.key: None}}
     )
     await site.wait(4)
     site.cluster.settings = settings

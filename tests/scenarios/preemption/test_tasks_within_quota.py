@@ -4,7 +4,7 @@ import pytest
 
 from scheduler.core.model import names
 from scheduler.programs.service import config
-from scheduler.programs.service.replica import charge_records, run_time_records
+from scheduler.programs.service.replica import charge_records, saved_state
 from tests.scenarios.preemption.team_sites import run
 
 pytestmark = [pytest.mark.regression, pytest.mark.slow]
@@ -118,7 +118,7 @@ def test_an_upgrade_changes_nobodys_cover_and_warns_a_task_that_is_borrowing(tas
         await teams.task("notebook", "a")
         await teams.cluster.home.stop()
         records = teams.cluster.within(config.Config().namespace)
-        records.patch("configmaps", run_time_records.NAME, {"data": {charge_records.KEY: None}})  # as 0.7.0 leaves it
+        records.patch("configmaps", saved_state.NAME, {"data": {charge_records.ENTRY.key: None}})  # as 0.7.0 leaves it
         await teams.cluster.home.start(**teams.cluster.settings)
         if task_is_first:
             await teams.job("train", "a", 1, priority=1000)

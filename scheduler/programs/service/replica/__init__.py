@@ -18,6 +18,8 @@ If the machine fails, the decision log ends with a line that names the event. It
 
 The owners of state in this package:
 
+- `SavedState`: the entries of the ConfigMap that a leader leaves to the next. Each `Entry` is defined in the module that
+  saves it. Lifetime: one term.
 - `ActivityMonitor`: since when GPUs look idle or hung. Changed by each poll of Prometheus. Lifetime: while the workload
   runs.
 """

@@ -16,7 +16,7 @@ from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import identities, observed_gangs, services
 from scheduler.programs.service.loop import control_loop
-from scheduler.programs.service.replica import run_time_records, usage_records
+from scheduler.programs.service.replica import saved_state, usage_records
 
 READ_S = 0.5
 """Changes are collected for this long. Starts and ends are delayed alike."""
@@ -91,6 +91,7 @@ class Accountant(leader_listeners.Listener):
         self._path = paths.of("v1", "configmaps", namespace, usage_records.NAME)
         self._stale, self._unsaved = asyncio.Event(), asyncio.Event()
         self._began, self._inherited = loop.clock(), False
+        self._copy: dict[str, str] = {}  # of a malformed record, until the first write
         loop.account = accounts.Account(loop.core.epoch_s + self._began, loop.core.epoch_s + self._began)
         self._pods = LivePods(loop)
         self.meter = gpu_meters.Meter(loop.machine, loop.account, self._pods, loop.core.epoch_s)
@@ -160,7 +161,7 @@ class Accountant(leader_listeners.Listener):
                     self._inherited = True
                     self._unsaved.set()
                 self._loop.account_problem = ""
-            except run_time_records.UNANSWERED as error:
+            except saved_state.UNANSWERED as error:
                 if not self._loop.account_problem:
                     log.warning("GPU-hours are not saved", configmap=usage_records.NAME, problem=str(error))
                     self._unsaved.set()
@@ -179,21 +180,23 @@ class Accountant(leader_listeners.Listener):
         try:
             async with asyncio.timeout(LAST_SAVE_S):
                 await self._write()
-        except run_time_records.UNANSWERED as error:
+        except saved_state.UNANSWERED as error:
             log.warning(
                 "GPU-hours are not saved", configmap=usage_records.NAME, problem=fenced_client.describe_error(error)
             )
 
     async def _write(self) -> None:
-        await self._api.patch(self._path, {"data": {usage_records.KEY: usage_records.encode(self.meter.account)}})
+        data = self._copy | {usage_records.KEY: usage_records.encode(self.meter.account)}
+        await self._api.patch(self._path, {"data": data})
+        self._copy = {}
 
     async def _inherit(self, first_rates: accounts.Rates) -> None:
         data = (await self._api.get(self._path)).get("data") or {}
         try:
-            if text := data.get(usage_records.KEY):
+            if text := data.get(usage_records.KEY, ""):
                 self.meter.account.merge_previous_leader_account(usage_records.decode(text), first_rates, SAVE_S)
-        except usage_records.UNREADABLE as error:
-            log.warning("GPU-hours are counted from scratch", configmap=usage_records.NAME, problem=str(error))
+        except saved_state.MALFORMED:
+            self._copy = saved_state.copy_of_malformed(usage_records.KEY, text)
 
 
 def _workload(pod: pods.Pod, gang: observed_gangs.Identity | None) -> str:

@@ -1,29 +1,20 @@
 """Stores since when `--charge=blocked` is in force, so that the gangs which started earlier keep their former charge.
 
 Otherwise an upgrade, or turning the setting on, would make borrowers of jobs that started within their quotas. The time
-is in Muster's own ConfigMap, because a user could remove a marker from a pod. If the ConfigMap is unreadable, all running
-gangs count as earlier ones for that term.
+is in Muster's own ConfigMap, because a user could remove a marker from a pod. While the ConfigMap is unreadable, all
+running gangs count as earlier ones.
 """
 
-import asyncio
 from dataclasses import replace
-from typing import NamedTuple
 
 import msgspec
-import structlog
 
 from scheduler.common.apiserver import timestamps
 from scheduler.controller.documents.kinds import tenants
-from scheduler.controller.writer import fenced_client
 from scheduler.core.gang import queue_config
 from scheduler.inputs.cluster import caches
 from scheduler.programs.service.config import Config
-from scheduler.programs.service.replica import run_time_records
-
-KEY = "charge.json"
-RETRY_S = 5.0
-
-log = structlog.get_logger()
+from scheduler.programs.service.replica import saved_state
 
 
 class Record(msgspec.Struct, frozen=True):
@@ -38,27 +29,27 @@ class Record(msgspec.Struct, frozen=True):
         return replace(queue, earlier_charge=self.earlier, charged_from=now - (timestamps.now() - self.since))
 
 
-class Restored(NamedTuple):
-    record: Record
-    needs_write: bool
+def _merge(stored: Record | None, first: Record | None) -> Record | None:
+    """Return the stored record if it is about the setting of `first`, which is the record that begins with this term."""
+    if stored is None or first is None:
+        return stored or first
+    return stored if stored.charge == first.charge else Record(first.charge, first.since, "requested")
 
 
-async def restore(api: fenced_client.FencedClient, config: Config, cache: caches.ClusterCache) -> Restored:
+ENTRY = saved_state.Entry[Record | None]("charge.json", None, saved_state.json_of(Record), _merge)
+
+
+def restore(saved: saved_state.SavedState, config: Config, cache: caches.ClusterCache) -> Record | None:
     """Return the stored record, or a new one that begins now. Call this before any Tenant's status is written."""
     first = Record(config.charge, timestamps.now(), "most-generous" if _was_charged(config, cache) else "requested")
-    try:
-        text = ((await api.get(run_time_records.path(config.namespace))).get("data") or {}).get(KEY)
-        stored = msgspec.json.decode(text, type=Record) if text else None
-    except run_time_records.UNANSWERED:
-        return Restored(first, needs_write=False)  # `run_time_records.restore` reports this.
-    except msgspec.MsgspecError as error:
-        log.warning("running gangs keep their former charge", key=KEY, problem=str(error))
-        stored = None
-    if stored is None:
-        return Restored(first, needs_write=True)
-    if stored.charge != config.charge:
-        return Restored(Record(config.charge, first.since, "requested"), needs_write=True)
-    return Restored(stored, needs_write=False)
+    record = _merge(saved.get(ENTRY), first)
+    saved.track(ENTRY, lambda: record)
+    return record
+
+
+async def keep(saved: saved_state.SavedState) -> None:
+    """Store the record if it is new."""
+    await saved.save(ENTRY)
 
 
 def _was_charged(config: Config, cache: caches.ClusterCache) -> bool:
@@ -70,15 +61,3 @@ def _was_charged(config: Config, cache: caches.ClusterCache) -> bool:
     if any((each.get("status") or {}).get("blocked") for each in cache.store[tenants.KIND.resource.name].values()):
         return True
     return bool(config.quotas) and "charge" in config.model_fields_set and config.charge == "blocked"
-
-
-async def write(api: fenced_client.FencedClient, namespace: str, record: Record) -> None:
-    """Store the record, and retry until that succeeds."""
-    while True:
-        try:
-            await api.patch(run_time_records.path(namespace), {"data": {KEY: msgspec.json.encode(record).decode()}})
-        except run_time_records.UNANSWERED as error:
-            log.warning("start of the charge for blocked GPUs not written", key=KEY, problem=str(error))
-            await asyncio.sleep(RETRY_S)
-        else:
-            return

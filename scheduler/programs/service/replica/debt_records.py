@@ -1,47 +1,50 @@
-"""Persists the reservations that have begun and their debts, beside the learned run times. Times are stored as Unix time."""
+"""Saves the reservations that have begun and their debts. Times are stored as Unix time."""
 
 import asyncio
+from dataclasses import replace
 
-import msgspec
-import structlog
-
-from scheduler.controller.writer import fenced_client
 from scheduler.core.gang.parts import drain_debts
 from scheduler.core.gang.reservations import idle_budget
 from scheduler.programs.service.loop import control_loop
-from scheduler.programs.service.replica import run_time_records
-
-KEY = "reservation-debts.json"
+from scheduler.programs.service.replica import saved_state
 
 CHECK_S = 5.0
 """How soon the beginning or end of a reservation is saved. A debt that only grows is saved less often."""
 
-Drains = tuple[drain_debts.Drain, ...]
-
-log = structlog.get_logger()
+type Drains = tuple[drain_debts.Drain, ...]
 
 
-async def restore(api: fenced_client.FencedClient, namespace: str) -> Drains:
-    return await run_time_records.read_entry(api, namespace, KEY, Drains) or ()
+def _merge(stored: Drains, learned: Drains) -> Drains:
+    """A reservation that both have is one and the same, so its debts add up and its first predicted start holds."""
+    drains = {each.key: each for each in stored}
+    for later in learned:
+        earlier = drains.get(later.key, replace(later, debt_gpu_s=0.0))
+        drains[later.key] = replace(
+            later,
+            nodes=tuple(sorted({*earlier.nodes, *later.nodes})),
+            backfill_until=later.backfill_until and (earlier.backfill_until or later.backfill_until),
+            debt_gpu_s=earlier.debt_gpu_s + later.debt_gpu_s,
+        )
+    return tuple(drains.values())
 
 
-async def keep(api: fenced_client.FencedClient, namespace: str, loop: control_loop.ControlLoop) -> None:
+ENTRY = saved_state.Entry[Drains]("reservation-debts.json", (), saved_state.json_of(Drains), _merge)
+
+
+async def keep(saved: saved_state.SavedState, loop: control_loop.ControlLoop) -> None:
     """Save the records when they change, until cancelled."""
-    written = tried = tuple(each.with_times_shifted(-loop.core.epoch_s) for each in loop.past_drains)
-    again_at = 0.0
+
+    def current() -> Drains:
+        drains = idle_budget.idle_time_records_as_of(loop.machine, loop.clock())
+        return tuple(each.with_times_shifted(loop.core.epoch_s) for each in drains)
+
+    saved.track(ENTRY, current)
+    written, again_at = _limits(loop.past_drains), 0.0
     while True:
         await asyncio.sleep(CHECK_S)
-        now = loop.clock()
-        drains = idle_budget.idle_time_records_as_of(loop.machine, now)
-        if drains == written or (_limits(drains) == _limits(tried) and now < again_at):
-            continue
-        tried, again_at = drains, now + run_time_records.REST_S
-        data = msgspec.json.encode([each.with_times_shifted(loop.core.epoch_s) for each in drains])
-        try:
-            await api.patch(run_time_records.path(namespace), {"data": {KEY: data.decode()}})
-            written = drains
-        except run_time_records.UNANSWERED as error:
-            log.warning("debts of reservations not written", key=KEY, problem=str(error))
+        if (limits := _limits(current())) != written or (limits and loop.clock() >= again_at):
+            await saved.save(ENTRY)
+            written, again_at = limits, loop.clock() + saved_state.REST_S
 
 
 def _limits(drains: Drains) -> dict[drain_debts.Key, float | None]:

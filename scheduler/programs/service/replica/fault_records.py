@@ -1,43 +1,48 @@
-"""Persists the recent faults of nodes, beside the learned run times. Without the data, the leader starts from scratch."""
+"""Saves the recent faults of nodes."""
 
 import asyncio
+from dataclasses import replace
 
-import msgspec
-import structlog
-
-from scheduler.controller.writer import fenced_client
 from scheduler.inputs.cluster.health import monitors
 from scheduler.programs.service.loop import control_loop
-from scheduler.programs.service.replica import run_time_records
-
-KEY = "node-faults.json"
+from scheduler.programs.service.replica import saved_state
 
 NODES = 500
 """The maximum number of saved nodes, the latest faults first. A ConfigMap holds 1 MiB."""
 
-REST_S, RETRY_S = 2.0, 60.0
-"""The pause after a write, and after a failed one."""
+REST_S = 2.0
+"""The shortest interval between writes."""
 
-log = structlog.get_logger()
-
-
-async def restore(api: fenced_client.FencedClient, namespace: str) -> dict[str, monitors.Record]:
-    return await run_time_records.read_entry(api, namespace, KEY, dict[str, monitors.Record]) or {}
+type Records = dict[str, monitors.Record]
 
 
-async def keep(api: fenced_client.FencedClient, namespace: str, loop: control_loop.ControlLoop) -> None:
+def _merge(stored: Records, learned: Records) -> Records:
+    merged = stored | learned
+    for name in stored.keys() & learned.keys():
+        earlier, later = stored[name], learned[name]
+        if (earlier.uid, earlier.faults_cleared) == (later.uid, later.faults_cleared):
+            merged[name] = replace(
+                later,
+                failed_at=max(earlier.failed_at, later.failed_at),
+                starts=later.starts or earlier.starts,
+                evidence=tuple(sorted({*earlier.evidence, *later.evidence})),
+                rejection=later.rejection or earlier.rejection,
+                removed=later.removed or earlier.removed,
+            )
+    return merged
+
+
+def _encode(records: Records) -> str:
+    return saved_state.as_json(dict(sorted(records.items(), key=lambda each: -each[1].failed_at)[:NODES]))
+
+
+ENTRY = saved_state.Entry[Records]("node-faults.json", {}, saved_state.json_of(Records), _merge, _encode)
+
+
+async def keep(saved: saved_state.SavedState, loop: control_loop.ControlLoop) -> None:
     """Save the records whenever they change, until cancelled."""
-    written = msgspec.json.encode(loop.past_faults)
+    saved.track(ENTRY, lambda: loop.health.monitor.records(loop.machine.faults, loop.clock()))
     while await loop.health.unsaved.wait():
         loop.health.unsaved.clear()
-        records = loop.health.monitor.records(loop.machine.faults, loop.clock())
-        data = msgspec.json.encode(dict(sorted(records.items(), key=lambda each: -each[1].failed_at)[:NODES]))
-        if data == written:
-            continue
-        try:
-            await api.patch(run_time_records.path(namespace), {"data": {KEY: data.decode()}})
-            written = data
-        except run_time_records.UNANSWERED as error:
-            log.warning("faults of nodes not written", key=KEY, problem=str(error))
-            loop.health.unsaved.set()
-        await asyncio.sleep(REST_S if written == data else RETRY_S)
+        if await saved.save(ENTRY):
+            await asyncio.sleep(REST_S)

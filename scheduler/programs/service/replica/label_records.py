@@ -7,18 +7,16 @@ import zlib
 from collections.abc import Mapping
 
 import msgspec
-import structlog
 
-from scheduler.common.apiserver import client, errors
-from scheduler.controller.writer import fenced_client, kubernetes_events
+from scheduler.controller.writer import kubernetes_events
 from scheduler.inputs.cluster import caches, informer_store, node_labels
 from scheduler.inputs.objects import nodes
-from scheduler.programs.service.replica import ignored_pods, missed_pods, run_time_records
-
-KEY = "node-labels.v1"
+from scheduler.programs.service.replica import ignored_pods, missed_pods, saved_state
 
 Record = list[tuple[node_labels.Labels, list[str]]]
 """Each set of labels with the fingerprints of its nodes. It is stored as JSON, compressed with zlib, in base64."""
+
+type ByNode = Mapping[str, node_labels.Labels]
 
 MAX_BYTES = 256 << 10
 """The entry's share of the ConfigMap. If it would be larger, only the nodes with missing labels are stored."""
@@ -29,42 +27,21 @@ REST_S = 10.0
 REPORT_S = 600.0
 """How long a label is missing before its node gets an Event. A restart of the labeller takes less."""
 
-log = structlog.get_logger()
 
-
-async def restore(api: client.Client, namespace: str, cache: caches.ClusterCache) -> None:
-    """Give the stored labels to a cache whose informer store has not listed the nodes yet."""
-    try:
-        text = ((await api.get(run_time_records.path(namespace))).get("data") or {}).get(KEY)
-        cache.labels.recall(decode(text) if text else {})
-    except run_time_records.UNANSWERED:
-        return  # `run_time_records.restore` reports this.
-    except (ValueError, zlib.error, msgspec.MsgspecError) as error:
-        log.warning("an entry is learned from scratch", key=KEY, problem=str(error))
-
-
-async def keep(api: fenced_client.FencedClient, namespace: str, cache: caches.ClusterCache) -> None:
+async def keep(saved: saved_state.SavedState, cache: caches.ClusterCache) -> None:
     """Save the labels whenever they change, until cancelled."""
-    has_changed, written = asyncio.Event(), encode(cache.labels.recorded)
+    has_changed = asyncio.Event()
 
     def changed(change: informer_store.Change) -> None:
         if change.kind == "topologies" or (change.kind == "nodes" and _state(change.before) != _state(change.after)):
             has_changed.set()
 
     cache.listen_in_task(changed)
+    saved.track(ENTRY, lambda: _by_node(cache))
     while True:
         has_changed.clear()
-        text, rest_s = _entry(cache), REST_S
-        try:
-            if text != written:
-                await api.patch(run_time_records.path(namespace), {"data": {KEY: text}})
-                written = text
-        except run_time_records.UNANSWERED as error:
-            log.warning("node labels not written", key=KEY, problem=str(error))
-            if not isinstance(error, errors.NotFound):
-                has_changed.set()
-                rest_s = run_time_records.REST_S
-        await asyncio.sleep(rest_s)
+        await saved.save(ENTRY)
+        await asyncio.sleep(REST_S)
         await has_changed.wait()
 
 
@@ -81,7 +58,7 @@ async def report(cache: caches.ClusterCache, record: missed_pods.Record) -> None
             record(subject, kubernetes_events.Reason.NODE_LABELS_ABSENT, _advice(node))
 
 
-def encode(by_node: Mapping[str, node_labels.Labels]) -> str:
+def encode(by_node: ByNode) -> str:
     groups: dict[node_labels.Labels, list[str]] = {}
     for node, labels in sorted(by_node.items()):
         if labels:
@@ -94,13 +71,24 @@ def decode(text: str) -> dict[str, node_labels.Labels]:
     return {node: labels for labels, several in groups for node in several}
 
 
-def _entry(cache: caches.ClusterCache) -> str:
+def _merge(stored: ByNode, learned: ByNode) -> ByNode:
+    merged = dict(stored)
+    for node, labels in learned.items():
+        lost = node_labels.missing_labels(dict(stored.get(node, ())), dict(labels))
+        merged[node] = tuple(sorted((*labels, *lost.items())))
+    return merged
+
+
+ENTRY = saved_state.Entry[ByNode]("node-labels.v1", {}, decode, _merge, encode)
+
+
+def _by_node(cache: caches.ClusterCache) -> ByNode:
     every = list(cache.store["nodes"].values())
     for some in (every, [node for node in every if node.missing_labels]):
-        text = encode({node_labels.fingerprint(node): cache.labels.describing(node) for node in some})
-        if len(text) <= MAX_BYTES:
-            return text
-    return encode({})
+        by_node = {node_labels.fingerprint(node): cache.labels.describing(node) for node in some}
+        if len(encode(by_node)) <= MAX_BYTES:
+            return by_node
+    return {}
 
 
 def _state(node: nodes.Node | None) -> object:

@@ -6,31 +6,28 @@ label, and too late after the first has changed another one. If the record is lo
 
 import asyncio
 
-import msgspec
-import structlog
-
 from scheduler.common.apiserver import timestamps
-from scheduler.controller.writer import fenced_client
 from scheduler.inputs.cluster import caches
-from scheduler.programs.service.replica import run_time_records
-
-KEY = "managed-namespaces.json"
+from scheduler.programs.service.replica import saved_state
 
 Record = dict[str, str]
 """A timestamp for the UID of each managed namespace."""
 
-log = structlog.get_logger()
+
+def _merge(stored: Record, learned: Record) -> Record:
+    return {uid: stored.get(uid, since) for uid, since in learned.items()}
 
 
-async def restore(api: fenced_client.FencedClient, namespace: str, cache: caches.ClusterCache) -> Record:
-    """Give the stored times to the cache, and return them."""
-    stored = await run_time_records.read_entry(api, namespace, KEY, Record) or {}
-    _update(cache, stored)
+ENTRY = saved_state.Entry[Record]("managed-namespaces.json", {}, saved_state.json_of(Record), _merge)
+
+
+def restore(saved: saved_state.SavedState, cache: caches.ClusterCache) -> None:
+    """Give the stored times to the cache."""
+    _update(cache, saved.get(ENTRY))
     cache.gangs.mark_all()
-    return stored
 
 
-async def keep(api: fenced_client.FencedClient, namespace: str, cache: caches.ClusterCache, stored: Record) -> None:
+async def keep(saved: saved_state.SavedState, cache: caches.ClusterCache) -> None:
     """Follow the labels of namespaces, and save the times whenever they change, until cancelled."""
     has_changed = asyncio.Event()
 
@@ -40,18 +37,10 @@ async def keep(api: fenced_client.FencedClient, namespace: str, cache: caches.Cl
 
     cache.listen_in_task(lambda change: update() if change.kind == "namespaces" else None)
     update()
-    while True:
-        await has_changed.wait()
+    saved.track(ENTRY, lambda: cache.admission.managed_since)
+    while await has_changed.wait():
         has_changed.clear()
-        if (record := cache.admission.managed_since) == stored:
-            continue
-        try:
-            await api.patch(run_time_records.path(namespace), {"data": {KEY: msgspec.json.encode(record).decode()}})
-            stored = record
-        except run_time_records.UNANSWERED as error:
-            log.warning("managed namespaces not written", key=KEY, problem=str(error))
-            await asyncio.sleep(run_time_records.REST_S)
-            has_changed.set()
+        await saved.save(ENTRY)
 
 
 def _update(cache: caches.ClusterCache, known: Record) -> None:

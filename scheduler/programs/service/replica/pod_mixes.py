@@ -2,52 +2,28 @@
 
 import asyncio
 import heapq
+from collections import Counter
 from dataclasses import replace
 
 import msgspec
-import structlog
 
-from scheduler.common.apiserver import paths
-from scheduler.controller.writer import fenced_client
 from scheduler.core.gang import events
 from scheduler.core.placement import learned_mixes
 from scheduler.core.placement.pricing import price_tables
 from scheduler.programs.service.loop import control_loop, mix_updates
-from scheduler.programs.service.replica import run_time_records
-
-KEY = "pod-mix.json"
+from scheduler.programs.service.replica import saved_state
 
 MAX_BYTES = 128 << 10
 """The record's part of the 1 MiB that a ConfigMap holds."""
 
-log = structlog.get_logger()
 
-
-async def restore(api: fenced_client.FencedClient, namespace: str) -> mix_updates.Record:
-    """Read the previous leader's record. Without one, the leader learns from the gangs that run or wait."""
-    try:
-        data = (await api.get(_path(namespace))).get("data") or {}
-        return msgspec.json.decode(data.get(KEY) or "{}", type=mix_updates.Record)
-    except run_time_records.UNANSWERED:
-        pass  # The restore of the run times reports this.
-    except msgspec.MsgspecError as error:
-        log.warning("the pod mix is learned from scratch", key=KEY, problem=str(error))
-    return mix_updates.Record()
-
-
-async def keep(api: fenced_client.FencedClient, namespace: str, loop: control_loop.ControlLoop) -> None:
+async def keep(saved: saved_state.SavedState, loop: control_loop.ControlLoop) -> None:
     """Save the record periodically if gangs have been submitted, until cancelled."""
-    mixes, written = loop.core.mixes, loop.past_mix.history.submissions
+    mixes, past = loop.core.mixes, loop.past_mix
+    saved.track(ENTRY, lambda: past if mixes.learner.submissions == past.history.submissions else mixes.record())
     while True:
-        await asyncio.sleep(run_time_records.REST_S)
-        if mixes.learner.submissions == written:
-            continue
-        record = mixes.record()
-        try:
-            await api.patch(_path(namespace), {"data": {KEY: encode(record)}})
-            written = record.history.submissions
-        except run_time_records.UNANSWERED as error:
-            log.warning("pod mix not written", key=KEY, problem=str(error))
+        await asyncio.sleep(saved_state.REST_S)
+        await saved.save(ENTRY)
 
 
 async def price(loop: control_loop.ControlLoop) -> None:
@@ -72,5 +48,15 @@ def _fewer(weights: learned_mixes.Weights) -> learned_mixes.Weights:
     return tuple(heapq.nlargest(len(weights) * 3 // 4, weights, key=lambda each: each[1]))
 
 
-def _path(namespace: str) -> str:
-    return paths.of("v1", "configmaps", namespace, run_time_records.NAME)
+def _merge(stored: mix_updates.Record, learned: mix_updates.Record) -> mix_updates.Record:
+    """Both have counted the gangs that existed at the change of leader, so the larger weight counts and not the sum."""
+    earlier, later = stored.history, learned.history
+    history = learned_mixes.History(
+        max(earlier.submissions, later.submissions),
+        tuple((Counter(dict(earlier.weights)) | Counter(dict(later.weights))).items()),
+        tuple((Counter(dict(earlier.published)) | Counter(dict(later.published))).items()),
+    )
+    return mix_updates.Record(history, max(stored.counted_until_us, learned.counted_until_us))
+
+
+ENTRY = saved_state.Entry("pod-mix.json", mix_updates.Record(), saved_state.json_of(mix_updates.Record), _merge, encode)

@@ -58,6 +58,7 @@ from scheduler.programs.service.replica import (
     pod_mixes,
     prometheus_queries,
     run_time_records,
+    saved_state,
     supply_records,
     webhook_probes,
 )
@@ -107,6 +108,8 @@ class Term:
         Whether the control loop has taken its first turn.
     retries : list of Suspect
         The quarantined objects for whose next attempt the term is `over`.
+    repeats : bool
+        Whether the term is `over` only so that the next one, under the same Lease, reads everything again.
     """
 
     config: Config
@@ -125,10 +128,12 @@ class Term:
     errors: defects.Defects = field(default_factory=defects.Defects, kw_only=True)
     began: bool = field(default=False, init=False)
     retries: list[quarantines.Suspect] = field(default_factory=list, init=False)
+    repeats: bool = field(default=False, init=False)
+    saved: saved_state.SavedState = field(init=False, repr=False)
     _ended: bool = field(default=False, init=False)
     documents: in_force.Documents = field(init=False)
     _loop: control_loop.ControlLoop | None = field(default=None, init=False, repr=False)
-    _charge: charge_records.Restored | None = field(default=None, init=False)
+    _charge: charge_records.Record | None = field(default=None, init=False)
 
     def __post_init__(self) -> None:
         if self.standby:
@@ -167,7 +172,11 @@ class Term:
         )
         if await counts_largest_sum(self.api):
             self.cache.count_largest_sums()
-        await label_records.restore(self.api, self.config.namespace, self.cache)
+        hasty = fenced_client.FencedClient(
+            self.api, self.number, writer.is_leader, retry_timeout_s=0.0, on_fenced=self.observer.fenced
+        )
+        self.saved = await saved_state.SavedState.read(hasty, self.config.namespace)
+        self.cache.labels.recall(self.saved.get(label_records.ENTRY))
         if self.number:
             await self._recover(writer)
         async with _running(self.cache.store.run(), "mirror"):
@@ -176,7 +185,7 @@ class Term:
             await node_autoscalers.update(self.api, self.cache, self.config.node_autoscaler)
             await self.cache.store.wait_synced(self.config.sync_s)
             try:
-                async with self._controlled(writer) as loop:
+                async with self._controlled(writer, hasty) as loop:
                     yield loop
             finally:
                 self._ended = True
@@ -210,16 +219,15 @@ class Term:
         log.info("recovered", plans=unfinished)
 
     @contextlib.asynccontextmanager
-    async def _controlled(self, writer: plan_writer.PlanWriter) -> AsyncIterator[control_loop.ControlLoop]:
+    async def _controlled(
+        self, writer: plan_writer.PlanWriter, hasty: fenced_client.FencedClient
+    ) -> AsyncIterator[control_loop.ControlLoop]:
         recorder = event_recorder.EventRecorder(self.api, self.identity, burst=writer.records.burst)
-        hasty = fenced_client.FencedClient(
-            self.api, self.number, writer.is_leader, retry_timeout_s=0.0, on_fenced=self.observer.fenced
-        )
+        saved = self.saved
         remembers = bool(self.number) and not self.errors.quarantine.exception_behind_quarantine(quarantines.HISTORY)
-        runs, past_use = await run_time_records.restore(hasty, self.config.namespace) if remembers else ((), ())
-        past_faults = await fault_records.restore(hasty, self.config.namespace) if self.number else {}
-        self._charge = await charge_records.restore(hasty, self.config, self.cache) if self.number else None
-        managed = await namespace_records.restore(hasty, self.config.namespace, self.cache) if self.number else {}
+        if self.number:
+            self._charge = charge_records.restore(saved, self.config, self.cache)
+            namespace_records.restore(saved, self.cache)
         tracked: dict[str, tracked_gangs.TrackedGang] = {}
         check: check_controller.Controller  # it asks the loop, whose executor answers it, so it is created last
         planner: reservations.Reservations
@@ -256,20 +264,18 @@ class Term:
             tracked=tracked,
             documents=self.documents,
             counted=self.standby.foreign if self.standby else None,
-            past_use=past_use,
-            past_faults=past_faults,
+            past_faults=saved.get(fault_records.ENTRY) if self.number else {},
             seal=name_seals.EncryptingSeal(self.secret) if self.secret else context.Seal(),
         )
         if remembers:
-            loop.past_drains = await debt_records.restore(hasty, self.config.namespace)
-            loop.past_mix = await pod_mixes.restore(hasty, self.config.namespace)
-            loop.past_limits = await supply_records.restore(hasty, self.config.namespace)
-        monitors = bool(self.number and self.config.prometheus)
-        paused = await pauses.restore(hasty, self.config.namespace, loop) if monitors else {}
+            loop.past_use, loop.past_drains = saved.get(run_time_records.PAST_USE), saved.get(debt_records.ENTRY)
+            loop.past_mix, loop.past_limits = saved.get(pod_mixes.ENTRY), saved.get(supply_records.ENTRY)
+        if monitors := bool(self.number and self.config.prometheus):
+            pauses.restore(saved, loop)
         make_check = functools.partial(check_controller.Controller, hasty, self.cache.store.served)
         planner = reservations.Reservations(self.cache, loop, make_check=make_check)
         check, executor.evictions.kueue = planner.check, planner.requeuer
-        await loop.begin_in_steps(runs)
+        await loop.begin_in_steps(saved.get(run_time_records.RUNS) if remembers else ())
         if self.number:
             planner.start()
             inadmissible_workloads.report(self.cache, recorder.record)
@@ -296,9 +302,11 @@ class Term:
                 "document statuses": lambda: statuses.keep(hasty, loop, self.documents),
                 "orphaned overrides": lambda: orphaned_overrides.collect(hasty, cache, self.documents),
                 "lost records": lambda: _after_intake(loop, lost_records.keep),
-                "faults": lambda: fault_records.keep(hasty, space, loop),
-                "managed namespaces": lambda: namespace_records.keep(hasty, space, cache, managed),
-                "node labels": lambda: label_records.keep(hasty, space, cache),
+                "saved state": lambda: saved.catch_up(self._repeat),
+                "start of the charge": lambda: charge_records.keep(saved),
+                "faults": lambda: fault_records.keep(saved, loop),
+                "managed namespaces": lambda: namespace_records.keep(saved, cache),
+                "node labels": lambda: label_records.keep(saved, cache),
                 "absent node labels": lambda: label_records.report(cache, recorder.record),
                 "prices of the pod mix": lambda: pod_mixes.price(loop),
                 "GPU-hours": accountant.run,
@@ -314,15 +322,13 @@ class Term:
         elif self.config.audit_folder:
             jobs["packed fleet"] = lambda: _keep_packed(loop)
         if remembers:
-            jobs["run times and past use"] = lambda: run_time_records.keep(hasty, space, loop)
-            jobs["debts"] = lambda: debt_records.keep(hasty, space, loop)
-            jobs["pod mix"] = lambda: pod_mixes.keep(hasty, space, loop)
-            jobs["limits of node groups"] = lambda: supply_records.keep(hasty, space, loop)
-        if (charge := self._charge) and charge.needs_write:
-            jobs["start of the charge"] = lambda: charge_records.write(hasty, space, charge.record)
+            jobs["run times and past use"] = lambda: run_time_records.keep(saved, loop)
+            jobs["debts"] = lambda: debt_records.keep(saved, loop)
+            jobs["pod mix"] = lambda: pod_mixes.keep(saved, loop)
+            jobs["limits of node groups"] = lambda: supply_records.keep(saved, loop)
         if monitors:
             jobs["GPU activity"] = lambda: self._monitor(loop, accountant)
-            jobs["pauses"] = lambda: pauses.keep(hasty, space, loop, paused)
+            jobs["pauses"] = lambda: pauses.keep(saved, loop)
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(self.errors.keep_running(name, job)) for name, job in jobs.items()]
             tasks.append(group.create_task(loop.run(), name="control loop"))
@@ -333,7 +339,11 @@ class Term:
     async def _end_for_retries(self) -> None:
         self.retries = await self.errors.await_retries(self.cache)
         if self.retries:
-            self.over.set()
+            self._repeat()
+
+    def _repeat(self) -> None:
+        self.repeats = True
+        self.over.set()
 
     async def _monitor(self, loop: control_loop.ControlLoop, accountant: accountants.Accountant) -> None:
         periods = trends.Periods(*map(time_limits.parse_duration_s, (self.config.idle_after, self.config.idle_startup)))
@@ -374,7 +384,7 @@ class Term:
     def _machine(self, compiled: fleet.Compiled) -> decision_machine.Machine:
         queue = queue_settings.of(self.config, quotas.content(self.documents).quotas)
         if self._charge and self._loop:
-            queue = self._charge.record.applied(queue, self._loop.clock())
+            queue = self._charge.applied(queue, self._loop.clock())
         return decision_machine.Machine(compiled.scoring, queue)
 
     def _journal(self, compiled: fleet.Compiled) -> journals.Journal | decision_machine.Machine:
@@ -451,7 +461,7 @@ async def counts_largest_sum(api: client.Client) -> bool:
 
 async def _is_at_least(api: client.Client, wanted: tuple[int, int]) -> bool:
     try:
-        version = await api.get("/version")
+        version = await saved_state.get_with_retries(api, "/version")
     except errors.FAILED:
         return False
     release = re.match(r"v(\d+)\.(\d+)", str(version.get("gitVersion", "")))

@@ -14,8 +14,6 @@ KEY = "account.v1"
 MAX_BYTES = 768 << 10
 """A ConfigMap holds 1 MiB."""
 
-UNREADABLE = (ValueError, zlib.error, msgspec.MsgspecError)
-
 
 class Record(msgspec.Struct):
     """A period has its start, its end, and then the fields of `accounts.Period`."""
@@ -46,7 +44,7 @@ def encode(account: accounts.Account) -> str:
 
 
 def decode(text: str) -> accounts.Account:
-    """Read what `encode` has returned, or raise one of `UNREADABLE`."""
+    """Read what `encode` has returned, or raise one of `saved_state.MALFORMED`."""
     record = msgspec.json.decode(zlib.decompress(base64.b64decode(text)), type=Record)
     account = accounts.Account(record.began, record.until, rates=dict(record.rates))
     for start, end, entries, estimated_s, idle_measured_s, omitted in record.periods:

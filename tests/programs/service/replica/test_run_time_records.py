@@ -9,22 +9,22 @@ import yaml
 
 from scheduler.common.apiserver import paths
 from scheduler.core.gang.parts import run_times
-from scheduler.programs.service.replica import run_time_records
+from scheduler.programs.service.replica import run_time_records, saved_state
 from tests.support import live
 
-RECORD = paths.of("v1", "configmaps", "muster-system", run_time_records.NAME)
+RECORD = paths.of("v1", "configmaps", "muster-system", saved_state.NAME)
 RIGHTS = live.CRD.with_name("rbac.yaml")
 
 
 @pytest.fixture
 async def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[live.Cluster]:
-    monkeypatch.setattr(run_time_records, "REST_S", 0.05)
+    monkeypatch.setattr(saved_state, "REST_S", 0.05)
     async with live.cluster(tmp_path) as cluster:
         await cluster.api.create("/api/v1/namespaces", {"metadata": {"name": "muster-system"}})
         [record] = [
             item
             for item in yaml.safe_load_all(RIGHTS.read_text())
-            if item["metadata"]["name"] == run_time_records.NAME and item["kind"] == "ConfigMap"
+            if item["metadata"]["name"] == saved_state.NAME and item["kind"] == "ConfigMap"
         ]
         await cluster.api.create(paths.of("v1", "configmaps", "muster-system"), record)
         yield cluster
@@ -71,7 +71,7 @@ async def test_a_leader_without_a_record_learns_anew(home: live.Cluster, content
     if content is None:
         await home.api.delete(RECORD)
     else:
-        await home.api.patch(RECORD, {"data": {run_time_records.KEY: content}})
+        await home.api.patch(RECORD, {"data": {run_time_records.RUNS.key: content}})
     await home.start()
     assert known(home) == ()
     await run(home, "nightly-1")

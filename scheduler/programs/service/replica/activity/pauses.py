@@ -1,23 +1,16 @@
 """Times the pauses in which workloads that were evicted as idle may not preempt, and stores them for the next leader."""
 
 import asyncio
+import operator
 from typing import NamedTuple
 
-import msgspec
-import structlog
-
-from scheduler.common.apiserver import paths, timestamps
-from scheduler.controller.writer import fenced_client
+from scheduler.common.apiserver import timestamps
 from scheduler.core.gang import events
 from scheduler.core.model import activities
 from scheduler.programs.service.loop import control_loop
-from scheduler.programs.service.replica import run_time_records
+from scheduler.programs.service.replica import saved_state
 
-KEY = "idle-evictions.json"
 CHECK_S = 5.0
-UNREADABLE = (*run_time_records.UNANSWERED, msgspec.MsgspecError)
-
-log = structlog.get_logger()
 
 
 class Pause(NamedTuple):
@@ -27,35 +20,26 @@ class Pause(NamedTuple):
     until: float
 
 
-async def restore(api: fenced_client.FencedClient, namespace: str, loop: control_loop.ControlLoop) -> dict[str, Pause]:
-    """Hand the previous leader's pauses to a loop before its first iteration, and return them by workload."""
-    try:
-        data = (await api.get(_path(namespace))).get("data") or {}
-        stored = msgspec.json.decode(data.get(KEY) or "{}", type=dict[str, Pause])
-    except UNREADABLE as error:
-        log.warning("workloads that were evicted as idle may preempt again", key=KEY, problem=str(error))
-        return {}
-    for workload, pause in stored.items():
+ENTRY = saved_state.Entry[dict[str, Pause]](
+    "idle-evictions.json", {}, saved_state.json_of(dict[str, Pause]), operator.or_
+)
+
+
+def restore(saved: saved_state.SavedState, loop: control_loop.ControlLoop) -> None:
+    """Hand the previous leader's pauses to a loop before its first iteration."""
+    for workload, pause in saved.get(ENTRY).items():
         loop.send(events.PreemptionPaused(workload, pause.preemptor))
-    return stored
 
 
-async def keep(
-    api: fenced_client.FencedClient, namespace: str, loop: control_loop.ControlLoop, stored: dict[str, Pause]
-) -> None:
+async def keep(saved: saved_state.SavedState, loop: control_loop.ControlLoop) -> None:
     """End the pauses that are over and store the others, until cancelled."""
+    current = saved.get(ENTRY)
+    saved.track(ENTRY, lambda: current)
     await loop.taken_in()
-    current = stored
     while True:
         await asyncio.sleep(CHECK_S)
         current = _advance(loop, current, timestamps.now())
-        if current != stored:
-            try:
-                await api.patch(_path(namespace), {"data": {KEY: msgspec.json.encode(current).decode()}})
-                stored = current
-            except run_time_records.UNANSWERED as error:
-                log.warning("evictions of idle gangs not written", key=KEY, problem=str(error))
-                await asyncio.sleep(run_time_records.REST_S)
+        await saved.try_saving(ENTRY)
 
 
 def _advance(loop: control_loop.ControlLoop, before: dict[str, Pause], now: float) -> dict[str, Pause]:
@@ -71,7 +55,3 @@ def _advance(loop: control_loop.ControlLoop, before: dict[str, Pause], now: floa
         else:
             loop.send(events.PreemptionPaused(workload, ""))
     return current
-
-
-def _path(namespace: str) -> str:
-    return paths.of("v1", "configmaps", namespace, run_time_records.NAME)
