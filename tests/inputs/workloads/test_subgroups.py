@@ -180,3 +180,44 @@ async def test_a_group_that_runs_stays_as_it_is_under_another_startup_policy(
         await home.create(live.pod("other"))
         await home.bound("other")
         assert set(loop.tracked) - {"default/pod-other"} == gangs
+
+
+EXCLUSIVELY = {"type": "ExclusiveTopology", "topology": POOL}
+
+
+@pytest.mark.regression
+async def test_the_placement_policy_gives_each_subgroup_a_domain(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=12") as home:
+        pools = await pooled(home, 1, 6, 3, 2)
+        await home.start(level_labels=POOL)
+        group = {"size": 4, "subGroupPolicy": {"subGroupSize": 2}, "workerTemplate": fake_kueue.template()}
+        spec = {"leaderWorkerTemplate": group, "placementPolicy": {"type": "None", "subGroup": EXCLUSIVELY}}
+        owner = await created(home, leader_worker_sets.API, leader_worker_sets.KIND, spec)
+        await home.create(*(pod(owner, index, 4, 2) for index in range(4)))
+        await check(home, pools, 4, 2)
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize(
+    ("of_set", "of_leader"),
+    [({"placementPolicy": EXCLUSIVELY}, {}), ({}, {leader_worker_sets.EXCLUSIVE: POOL})],
+    ids=["the set's policy", "the leader of an older revision"],
+)
+async def test_an_exclusive_leader_starts_before_its_workers_exist(
+    tmp_path: Path, of_set: dict[str, Any], of_leader: dict[str, str]
+) -> None:
+    """The controller creates the workers only once the leader is bound, and pins them to its domain."""
+    async with live.cluster(tmp_path, "hgx-h100=6") as home:
+        pools = await pooled(home, 1, 3, 2)
+        await home.start(level_labels=POOL)
+        spec = {"leaderWorkerTemplate": {"size": 3, "workerTemplate": fake_kueue.template()}, **of_set}
+        owner = await created(home, leader_worker_sets.API, leader_worker_sets.KIND, spec)
+        leader, *workers = (pod(owner, index, 3, 3) for index in range(3))
+        for each in (leader, *workers):
+            del each["spec"]["affinity"], each["metadata"]["labels"][KEY]
+        leader["metadata"].setdefault("annotations", {}).update(of_leader)
+        await home.create(leader)
+        await home.bound("first-0-0")
+        await home.create(*workers)
+        bound = await home.bound(*(f"first-0-{index}" for index in range(3)))
+        assert {pools[node] for node in bound.values()} == {"p1"}

@@ -1,7 +1,7 @@
 """Treats each LeaderWorkerSet replica as one gang, or as two if the workers are created after the leader.
 
 The controller creates the workers when the leader is ready (``startupPolicy: LeaderReady``) or bound
-(``exclusive-topology``). A single gang would then wait forever, so the leader is one gang and the workers are a second
+(an exclusive topology). A single gang would then wait forever, so the leader is one gang and the workers are a second
 gang in the leader's domain.
 
 Subgroups with a topology become segments: runs of consecutive workers that share a domain. The first subgroup may
@@ -40,7 +40,7 @@ REVISION = "leaderworkerset.sigs.k8s.io/template-revision-hash"
 GROUP_KEY = "leaderworkerset.sigs.k8s.io/group-key"
 SUBGROUP_KEY = "leaderworkerset.sigs.k8s.io/subgroup-key"
 
-# Annotations of pods; the webhook copies the last two from the set.
+# Annotations of pods. The last two come from the set's annotations of the same names, or from its placementPolicy.
 SIZE = "leaderworkerset.sigs.k8s.io/size"
 EXCLUSIVE = "leaderworkerset.sigs.k8s.io/exclusive-topology"
 SUBGROUP_EXCLUSIVE = "leaderworkerset.sigs.k8s.io/subgroup-exclusive-topology"
@@ -90,8 +90,8 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
     pod_set_names = {BESIDE: WORKER}
     exclusive_labels = {GROUP_KEY: (EXCLUSIVE, KIND, "group"), SUBGROUP_KEY: (SUBGROUP_EXCLUSIVE, KIND, "subgroup")}
     spec_types = {
-        "LeaderWorkerSetSpec": "groupIdentity leaderWorkerTemplate:LeaderWorkerTemplate networkConfig replicas "
-        "rolloutStrategy startupPolicy",
+        "LeaderWorkerSetSpec": "groupIdentity groupReplacementPolicy leaderWorkerTemplate:LeaderWorkerTemplate "
+        "networkConfig placementPolicy podTerminationPolicy replicas rolloutStrategy scheduling startupPolicy",
         "LeaderWorkerTemplate": "leaderTemplate:PodTemplate persistentVolumeClaimRetentionPolicy restartPolicy size "
         "subGroupPolicy volumeClaimTemplates workerTemplate:PodTemplate",
     }
@@ -153,7 +153,7 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
             key: objects.after_admission(identity.namespace, group.template.get(key) or {}) for key in TEMPLATES
         }
         group = replace(group, template={**group.template, **admitted})
-        exclusive = gang_specs.annotations(item).get(EXCLUSIVE, "")
+        exclusive = _exclusive_level(item, group)
         owner = gang_specs.owner_of(item, API, KIND)
         level = _subgroup_level(item, members)
         alone = exclusive or level
@@ -534,7 +534,26 @@ def _segment(group: _Group, level: str) -> gangs.Segment | None:
     return gangs.Segment(size, level) if size and level else None
 
 
+def _exclusive_level(item: JsonObject, group: _Group) -> str:
+    """Return the level of which the replica gets a domain of its own, or "".
+
+    The controller goes by the leader's annotation, so an old replica keeps its level during a rollout.
+    """
+    leaders = (indexed.pod for indexed in group.indexed_pods if indexed.index == 0 and not indexed.pod.deleting)
+    return (
+        next((leader.annotations.get(EXCLUSIVE) for leader in leaders), "")
+        or _level_of_policy(item["spec"].get("placementPolicy") or {})
+        or gang_specs.annotations(item).get(EXCLUSIVE, "")
+    )
+
+
+def _level_of_policy(policy: JsonObject) -> str:
+    return str(policy.get("topology") or "") if policy.get("type") == "ExclusiveTopology" else ""
+
+
 def _subgroup_level(item: JsonObject, members: Sequence[pods.Pod]) -> str:
+    if level := _level_of_policy((item["spec"].get("placementPolicy") or {}).get("subGroup") or {}):
+        return level
     sources = [gang_specs.annotations(item), *(member.annotations for member in members)]
     return next(
         (notes[SUBGROUP_EXCLUSIVE] for notes in sources if SUBGROUP_EXCLUSIVE in notes),
