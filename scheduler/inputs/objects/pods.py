@@ -1,7 +1,7 @@
 """Parses the Pod fields that Muster needs to group pods into gangs, place them and track their progress."""
 
 import functools
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, TypedDict
 
@@ -9,7 +9,15 @@ import msgspec
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import gangs, names, node_constraints, plugin_resources
-from scheduler.inputs.objects import images, node_selection, pod_health, pod_resources, pod_spreading, volumes
+from scheduler.inputs.objects import (
+    declared_features,
+    images,
+    node_selection,
+    pod_health,
+    pod_resources,
+    pod_spreading,
+    volumes,
+)
 
 FINISHED = ("Succeeded", "Failed")
 
@@ -400,7 +408,7 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         resources=needed.others,
         volumes=pod_resources.volumes(metadata["name"], spec),
         disks=volumes.inline_disks(spec),
-        features=tuple(_features(spec)),
+        features=declared_features.needed_by(spec),
         preempts=spec.get("preemptionPolicy") != "Never",
         restarts=(spec.get("restartPolicy") or "Always") == "Always",
         gate_message=_gate_message(status) if spec.get("schedulingGates") else "",
@@ -550,18 +558,6 @@ def _read_rules(trimmed: bytes, planned: bool) -> Mapping[str, Any]:
         "tolerates_unreachable_s": node_selection.tolerates_unreachable_s(spec.get("tolerations") or ()),
         "tolerates_out_of_service": node_selection.tolerates_out_of_service(spec.get("tolerations") or ()),
     }
-
-
-def _features(spec: JsonObject) -> Iterator[str]:
-    """Yield the features that a node must declare to run this pod, as in k8s.io/component-helpers ``nodedeclaredfeatures``."""
-    containers = (*(spec.get("containers") or ()), *(spec.get("initContainers") or ()))
-    rules = [rule.get("action") for each in containers for rule in each.get("restartPolicyRules") or ()]
-    if "RestartAllContainers" in rules:
-        yield "RestartAllContainersOnContainerExits"
-    if spec.get("hostNetwork") and spec.get("hostUsers") is False:
-        yield "UserNamespacesHostNetworkSupport"
-    if any(mount.get("bindMountOptions") for each in containers for mount in each.get("volumeMounts") or ()):
-        yield "VolumeBindMountOptions"
 
 
 def _claimed(status: JsonObject) -> frozenset[str]:

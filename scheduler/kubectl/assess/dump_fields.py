@@ -26,19 +26,24 @@ DISKS = dict.fromkeys(
     (*pod_resources.CONTESTED, *(field for field, _ in volumes.MIGRATED.values())),
     _fields("volumeID pdName diskURI iqn pool image readOnly"),
 )
+SECURITY_CONTEXT = _fields("cgroupOptions", seccompProfile=_fields("type"))
 CONTAINER = _fields(
-    "name resources restartPolicy restartPolicyRules",
+    "hostCgroupNamespace name resources restartPolicy restartPolicyRules",
+    securityContext=SECURITY_CONTEXT,
     ports=_fields("containerPort hostPort hostIP protocol"),
     volumeMounts=_fields("name bindMountOptions"),
     volumeDevices=_fields("name"),
 )
 POD_SPEC = _fields(
-    "affinity hostNetwork hostUsers nodeName nodeSelector overhead preemptionPolicy priority priorityClassName "
-    "resourceClaims resources restartPolicy runtimeClassName schedulerName schedulingGates schedulingGroup tolerations "
-    "topologySpreadConstraints",
+    "affinity hostNetwork hostUsers nodeName nodeSelector overhead podNetwork preemptionPolicy priority "
+    "priorityClassName resourceClaims resources restartPolicy runtimeClassName schedulerName schedulingGates "
+    "schedulingGroup tolerations topologySpreadConstraints",
     containers=CONTAINER,
     initContainers=CONTAINER,
-    volumes=_fields("name persistentVolumeClaim ephemeral", **DISKS),
+    securityContext=SECURITY_CONTEXT,
+    volumes=_fields(
+        "name persistentVolumeClaim ephemeral", projected={"sources": {"podCertificate": _fields("keyType")}}, **DISKS
+    ),
 )
 CONTAINER_STATUS = _fields("name resources allocatedResources", state={"terminated": _fields("finishedAt")})
 METADATA = _fields("name namespace uid generation creationTimestamp deletionTimestamp finalizers ownerReferences")
@@ -75,7 +80,7 @@ BY_STORE: Mapping[str, Fields] = {
 FREE_TEXT = frozenset(("message", "description", "config", "parameters", "data", "networkData", "env", "envFrom"))
 
 SETTING = re.compile(
-    "action|key|kind|mode|name|operator|phase|reason|state|status|type|managedBy"
+    "action|key|kind|mode|name|operator|phase|reason|state|status|topology|type|managedBy"
     "|.*(Name|Mode|Policy|Order|Indexes|State|Status|Jobs|Surge|Unavailable)"
 )
 """Matches the string fields of a job that are retained. Others, such as a RayJob's entry point, are dropped."""
