@@ -1,6 +1,6 @@
 """Parses and compiles DRA device selectors, which are CEL expressions with the Kubernetes libraries.
 
-The environment is that of Kubernetes 1.37: all operators and literals, the macros in `cel_macros`, and the functions in
+The environment is that of Kubernetes 1.38: all operators and literals, the macros in `cel_macros`, and the functions in
 `cel_methods`. Protobuf message literals are rejected. Types are checked only at run time, because the API server has
 already checked them. It also limits an expression's cost, whereas evaluation here stops after `cel_device.MAX_STEPS`
 steps.
@@ -282,6 +282,8 @@ class _Parser:
             return cel_terms.function(word, self.arguments(")"))
         if word in TYPES and self.word != "(":
             return lambda _: conversions.Type(word)
+        if self.word == "(":
+            raise CelError(f"Muster does not know the function {word}(), which may belong to a newer Kubernetes")
         raise CelError(f"{word} is not understood")
 
     def field(self, name: str) -> Run:

@@ -27,6 +27,8 @@ def call(receiver: Any, name: str, arguments: list[Any], count: linear_regex.Cou
             counts, run = methods[name]
             run = functools.partial(run, count=count) if methods is texts.SEARCHES else run
             return _called(name, counts, run, [receiver, *arguments], 1)
+    if not any(name in methods for _, methods in METHODS):
+        raise CelError(f"Muster does not know the method {name}(), which may belong to a newer Kubernetes")
     raise CelError(f"{cel_device.kind_of(receiver)} has no {name}() here")
 
 

@@ -78,6 +78,7 @@ OF_RANGES: dict[str, cel_device.Function] = {
     "containsIP": (1, _contains_ip),
     "containsCIDR": (1, lambda network, other: network.contains(other if isinstance(other, Cidr) else cidr(other))),
     "ip": (0, lambda network: network.address),
+    "isMask": (0, lambda network: network == network.masked()),
     "masked": (0, Cidr.masked),
     "prefixLength": (0, lambda network: network.bits),
 }
