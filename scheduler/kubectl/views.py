@@ -348,8 +348,10 @@ def capacity(paper: tables.Paper, answer: Answer) -> None:
 
 
 def _ignored(paper: tables.Paper, names: Sequence[str]) -> None:
-    """Print the objects of a manifest that were not tried. Only the workloads among them have a namespace."""
-    for name in (name for name in names if "/" in name):
+    """Print the fields and objects of a manifest that were not tried. Only the workloads among them have a namespace."""
+    for field in (name for name in names if ", field " in name):
+        paper.line(f"{field} was ignored, because Muster does not know it. Check its spelling.")
+    for name in (name for name in names if "/" in name and ", field " not in name):
         paper.line(
             f"{name} requests no devices that Muster knows. If it needs GPUs, check the name of the resource, such as "
             "nvidia.com/gpu."

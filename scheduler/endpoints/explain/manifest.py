@@ -61,7 +61,7 @@ class Manifest:
     named : dict of (namespace, name) to Claim
         ResourceClaims.
     ignored : tuple of str
-        The names of objects that are irrelevant to device scheduling.
+        The names of objects that are irrelevant to device scheduling, and the unknown fields that resemble known ones.
     written : dict of (namespace, name) to object
         The JSON of the pods in `members`.
     volumes : dict of (namespace, name) to str
@@ -407,15 +407,14 @@ def _sorted(items: Sequence[JsonObject], namespace: str) -> Manifest:
     own: dict[informer_store.Key, claims.Claim] = {}
     templates: dict[informer_store.Key, claims.Spec] = {}
     written: dict[informer_store.Key, JsonObject] = {}
-    ignored = []
+    ignored: list[str] = []
     for item in items:
         where = _where(item)
         kind = WORKLOADS.get((_group(item), item["kind"]))
         if kind is None:
             ignored.append(where)
             continue
-        for fault in manifest_fields.faults(kind, item, where):
-            raise fault
+        ignored += manifest_fields.check(kind, item, where)
         try:
             whole, key = _named(item, namespace)
             if kind == "Pod":

@@ -1,11 +1,10 @@
 """Detect misspelt fields and annotations in a manifest, which would be rejected or silently ignored."""
 
-import difflib
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Self
 
-from scheduler.common import bad_input
+from scheduler.common import bad_input, typos
 from scheduler.core.model import annotations
 from scheduler.inputs.workloads import operators
 
@@ -15,14 +14,14 @@ _TYPES = {
     "PodTemplate": "metadata:Metadata spec:PodSpec",
     "PodSpec": "activeDeadlineSeconds affinity:Affinity automountServiceAccountToken containers:Container dnsConfig dnsPolicy "
     "enableServiceLinks ephemeralContainers evictionResponders hostAliases hostIPC hostNetwork hostPID hostUsers hostname "
-    "hostnameOverride imagePullSecrets initContainers:Container nodeName nodeSelector os overhead preemptionPolicy priority "
-    "priorityClassName readinessGates resourceClaims:PodClaim resources:Resources restartPolicy runtimeClassName "
-    "schedulerName schedulingGates schedulingGroup:SchedulingGroup securityContext serviceAccount serviceAccountName "
-    "setHostnameAsFQDN shareProcessNamespace subdomain terminationGracePeriodSeconds tolerations:Toleration "
-    "topologySpreadConstraints volumes",
-    "Container": "args command env envFrom image imagePullPolicy lifecycle livenessProbe name ports readinessProbe resizePolicy "
-    "resources:Resources restartPolicy restartPolicyRules securityContext startupProbe stdin stdinOnce "
-    "terminationMessagePath terminationMessagePolicy tty volumeDevices volumeMounts workingDir",
+    "hostnameOverride imagePullSecrets initContainers:Container nodeName nodeSelector os overhead podNetwork "
+    "preemptionPolicy priority priorityClassName readinessGates resourceClaims:PodClaim resources:Resources restartPolicy "
+    "runtimeClassName schedulerName schedulingGates schedulingGroup:SchedulingGroup securityContext serviceAccount "
+    "serviceAccountName setHostnameAsFQDN shareProcessNamespace subdomain terminationGracePeriodSeconds "
+    "tolerations:Toleration topologySpreadConstraints volumes",
+    "Container": "args command env envFrom hostCgroupNamespace image imagePullPolicy lifecycle livenessProbe name ports "
+    "readinessProbe resizePolicy resources:Resources restartPolicy restartPolicyRules securityContext startupProbe stdin "
+    "stdinOnce terminationMessagePath terminationMessagePolicy tty volumeDevices volumeMounts workingDir",
     "Resources": "claims:ContainerClaim limits requests",
     "ContainerClaim": "name request",
     "PodClaim": "name resourceClaimName resourceClaimTemplateName",
@@ -45,7 +44,7 @@ _TYPES = {
     "Constraint": "distinctAttribute matchAttribute requests",
     "Selector": "cel",
 }
-"""The fields of each type in Kubernetes 1.34 to 1.37. `field:Type` means that the value is checked too."""
+"""The fields of each type in Kubernetes 1.34 to 1.38. `field:Type` means that the value is checked too."""
 
 FIELDS: Mapping[str, Mapping[str, str]] = {
     name: {field.partition(":")[0]: field.partition(":")[2] for field in text.split()} for name, text in _TYPES.items()
@@ -59,14 +58,17 @@ SPECS = {
 }
 """The type of `spec` for each kind."""
 
-NEAR = 0.8
-"""The similarity from which an unknown name counts as a typo. Others may be fields of a newer Kubernetes."""
 
+def check(kind: str, item: Mapping[str, Any], where: str) -> list[str]:
+    """Return the places of the unknown fields that resemble known ones, but may belong to a newer release.
 
-def faults(kind: str, item: Mapping[str, Any], where: str) -> Iterator[bad_input.BadInput]:
-    """Yield an error with a suggestion for each field, annotation or label that looks like a typo of a valid one."""
+    Raises
+    ------
+    BadInput
+        A field, annotation or label is a misspelling of a valid one.
+    """
     fields = {"apiVersion": "", "kind": "", "metadata": "Metadata", "spec": SPECS.get(kind, ""), "status": ""}
-    return _below(item, fields, Place(where, ""))
+    return list(_below(item, fields, Place(where, "")))
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +82,7 @@ class Place:
         return replace(self, path=f"{self.path}{part}".lstrip("."))
 
 
-def _below(value: Any, fields: Mapping[str, str], place: Place) -> Iterator[bad_input.BadInput]:
+def _below(value: Any, fields: Mapping[str, str], place: Place) -> Iterator[str]:
     if isinstance(value, list):
         for number, each in enumerate(value):
             yield from _below(each, fields, place.below(f"[{number}]"))
@@ -88,24 +90,21 @@ def _below(value: Any, fields: Mapping[str, str], place: Place) -> Iterator[bad_
         if fields is FIELDS["Metadata"]:
             notes, labels = (_texts(value.get(name)) for name in ("annotations", "labels"))
             template = place.path.removesuffix("metadata").rstrip(".")
-            yield from annotations.find_misspelled_keys(
+            for fault in annotations.find_misspelled_keys(
                 notes, labels, f"{place.where}, {template}" if template else place.where
-            )
+            ):
+                raise fault
         for name, content in value.items():
             if name not in fields:
-                if near := _nearest(str(name), fields):
-                    path, remedy = place.below(f".{name}").path, f"did you mean {near}?"
-                    yield bad_input.BadInput("is not a known field", file=place.where, field=path, remedy=remedy)
+                path, similar = place.below(f".{name}").path, typos.find_similar(str(name), fields)
+                if typos.is_typo(str(name), similar):
+                    remedy = f"did you mean {similar}?"
+                    raise bad_input.BadInput("is not a known field", file=place.where, field=path, remedy=remedy)
+                if similar:
+                    yield f"{place.where}, field {path}"
             elif fields[name]:
                 yield from _below(content, FIELDS[fields[name]], place.below(f".{name}"))
 
 
 def _texts(entries: Any) -> dict[str, str]:
     return {str(key): str(value) for key, value in entries.items()} if isinstance(entries, Mapping) else {}
-
-
-def _nearest(name: str, fields: Mapping[str, str]) -> str:
-    """Return the field most similar to `name`, ignoring case, or "" if none is close."""
-    known = {field.lower(): field for field in fields}
-    near = difflib.get_close_matches(name[:80].lower(), known, 1, NEAR)
-    return known[near[0]] if near else ""

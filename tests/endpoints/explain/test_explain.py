@@ -487,6 +487,15 @@ async def test_bad_manifests_are_refused_with_a_sentence(
     assert words in problem["detail"] and problem["title"] == "Bad Request"
 
 
+async def test_a_new_field_that_is_named_after_an_old_one_is_ignored_and_reported(
+    home: live.Cluster, asker: questions.Asker
+) -> None:
+    manifest = job("newer", 1)
+    manifest["spec"]["template"]["spec"]["restartPolicyMode"] = "Later"
+    forecast = await asker.ask("/explain/whatif", yaml.safe_dump(manifest).encode())
+    assert forecast["fits"] and forecast["ignored"] == ["Job newer, field spec.template.spec.restartPolicyMode"]
+
+
 async def test_what_is_not_there_or_asked_wrongly_is_told_so(home: live.Cluster, asker: questions.Asker) -> None:
     await gang(home, "train", 1)
     await home.bound("train-0")

@@ -2,20 +2,20 @@
 
 References
 ----------
-Kueue 0.19.0: ``apis/kueue/v1beta1`` and ``v1beta2``, ``pkg/webhooks/clusterqueue_webhook.go``.
+Kueue 0.19.0, whose fields and values 0.21 still has: ``apis/kueue/v1beta1`` and ``v1beta2``,
+``pkg/webhooks/clusterqueue_webhook.go``.
 """
 
-import difflib
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from scheduler.common import typos
 from scheduler.core.model import quantities
 
 type Item = Mapping[str, Any]
 
 ANYTHING: tuple[str, ...] = ()
-NEAR = 0.8
 
 _STOP = ("None", "Hold", "HoldAndDrain")
 _QUOTA = dict.fromkeys(("name", "nominalQuota", "borrowingLimit", "lendingLimit"), ANYTHING)
@@ -81,8 +81,9 @@ def _below(where: str, value: Any, known: Any) -> Iterator[Fault]:
             if name in known:
                 yield from _below(f"{where}.{name}", inner, known[name])
                 continue
-            near = difflib.get_close_matches(str(name)[:80], known, 1, NEAR)
-            yield Fault(f"{where}.{name}", "no such field", remedy=f"write {near[0]}" if near else "")
+            similar = typos.find_similar(str(name), known)
+            remedy = f"write {similar}" if typos.is_typo(str(name), similar) else ""
+            yield Fault(f"{where}.{name}", "no such field", remedy=remedy)
     elif isinstance(known, tuple) and known and value not in (None, "", *known):
         yield Fault(where, "no such value", str(value), f"write {' or '.join(known)}")
 
