@@ -13,7 +13,13 @@ from scheduler.controller.messages import scale_up_messages
 from scheduler.inputs.workloads import well_known
 from scheduler.kubectl import health_checks, installation_preview, preemption_checks, support_bundles, tables
 from scheduler.kubectl.assess import runs
-from scheduler.programs.installation import gate_bypass, kueue_findings, observer_findings, upgrade_findings
+from scheduler.programs.installation import (
+    gate_bypass,
+    kueue_findings,
+    observer_findings,
+    release_findings,
+    upgrade_findings,
+)
 from scheduler.programs.installation.findings import Finding
 from scheduler.programs.service.replica import node_autoscalers
 
@@ -49,7 +55,7 @@ async def examined(
             findings += await gate_bypass.examine(api)
             findings += await kueue_findings.examine(api, whole.namespace)
         if all(finding.verdict != "fail" for finding in findings):  # in an outage, a quick answer matters more
-            findings += await _of_autoscaler(api)
+            findings += await _of_autoscaler(api) + await release_findings.examine(api)
             findings += [] if is_not_installed or observers else await upgrade_findings.examine(api)
             # Where no scheduler is installed yet, the recommended values are assumed.
             preempts = is_not_installed or bool(observers) or await preemption_checks.is_on(api, whole.namespace)
