@@ -115,10 +115,6 @@ test-console: $(STAMP) ## the console in a real Chromium (on PATH, or MUSTER_CHR
 test-assumptions: $(STAMP) ## what Muster assumes of Kubernetes, on the newest version and on the floor
 	$(BIN)/python -m pytest -n 2 --dist loadgroup -q tests/testbed/assumptions tests/testbed/test_controllers.py
 
-test-next: $(STAMP) ## the assumptions on the next Kubernetes too, which is built first (10 to 20 minutes)
-	MUSTER_NEXT=1 $(BIN)/python -m tests.testbed build
-	MUSTER_NEXT=1 $(BIN)/python -m pytest -n 2 --dist loadgroup -q tests/testbed/assumptions
-
 nightly: $(STAMP) ## `make test-all` with 2,000 new random examples for every property, then `make test-live` (hours)
 	HYPOTHESIS_PROFILE=nightly $(MAKE) test-all PYTEST_FLAGS="--timeout 7200"
 	$(MAKE) test-live

@@ -273,7 +273,7 @@ class Cluster:
 
 
 @contextlib.asynccontextmanager
-async def cluster(folder: Path, fleet: str = "hgx-h100=4", version: str = "1.37") -> AsyncIterator[Cluster]:
+async def cluster(folder: Path, fleet: str = "hgx-h100=4", version: str = "1.38") -> AsyncIterator[Cluster]:
     """Start the server with a fleet; the scheduler is started by the test."""
     async with embedded.Server(version) as server:
         path = server.kubeconfig(folder / "kubeconfig")

@@ -13,7 +13,7 @@ import click
 import psutil
 
 from tests.testbed import build, homes, serve, versions
-from tests.testbed.controllers import agent_sandbox, gpu_operator, keda_programs
+from tests.testbed.controllers import agent_sandbox, cert_manager, gpu_operator, karpenter, keda_programs
 from tests.testbed.fleet import presets
 from tests.testbed.machine import cgroups, doctor, process
 
@@ -28,7 +28,7 @@ def main() -> None:
 
 @main.command()
 @NAME
-@click.option("--kubernetes", default=versions.NEWEST, show_default=True, help="1.37.2, or the floor 1.34.3.")
+@click.option("--kubernetes", default=versions.NEWEST, show_default=True, help=f"Or the floor, {versions.FLOOR}.")
 @click.option("--nodes", default=2, show_default=True, type=click.IntRange(0, 8), help="Real nodes; they need root.")
 @click.option(
     "--fleet",
@@ -145,11 +145,8 @@ def build_command(proofs: bool, without_cluster: bool) -> None:
         if not proofs:
             for version in versions.ASSUMED:
                 build.everything(version, (*versions.PINS["tool"], *build.OPERATORS), real=True, report=report)
-            keda_programs.MODULE.folder(report)
-            agent_sandbox.MODULE.folder(report)
-            gpu_operator.MODULE.folder(report)
-            build.karpenter_program(report)
-            build.cert_manager_program(report)
+            for part in (keda_programs, agent_sandbox, gpu_operator, karpenter, cert_manager):
+                part.MODULE.folder(report)
     except (build.CannotBuild, OSError) as error:
         raise click.ClickException(str(error)) from error
 

@@ -10,9 +10,9 @@ HERE = Path(__file__).parent
 HARNESS = HERE / "harness"
 LOCKS = HARNESS / "locks"
 PINS = tomllib.loads((HERE / "versions.toml").read_text())
-NEWEST, FLOOR, NEXT = "1.37.2", "1.34.3", "1.38.0-beta.0"
-ASSUMED = [NEWEST, FLOOR, *([NEXT] if os.environ.get("MUSTER_NEXT") else [])]
-"""Where our assumptions about Kubernetes are asked; the next version takes 10 to 20 minutes to build."""
+NEWEST, FLOOR = "1.38.0", "1.34.3"
+ASSUMED = [NEWEST, FLOOR]
+"""The versions in which our assumptions about Kubernetes are checked."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,8 @@ from tests.deploy.chart.releases import SPACE
 from tests.live import sites
 from tests.patience import patient
 from tests.support import live
-from tests.testbed import build, clusters, fixtures, versions
+from tests.testbed import clusters, fixtures, versions
+from tests.testbed.controllers import cert_manager
 from tests.testbed.machine import process
 from tools import manifests
 
@@ -60,10 +61,10 @@ def served(port: int, client: Path) -> bytes:
 def test_webhook_and_extender_work_with_its_certificates_and_after_a_renewal(
     home: clusters.Cluster, tmp_path: Path
 ) -> None:
-    program = build.cert_manager_program()
-    home.kubectl("create", "-f", str(program.with_name("module") / "deploy/crds"))
+    built = cert_manager.MODULE.folder()
+    home.kubectl("create", "-f", str(built / cert_manager.MODULE.manifests))
     home.kubectl("wait", "--for=condition=Established", "crd", "--all", f"--timeout={patient(30)}s")
-    home.parts.start("cert-manager", [program], {"KUBECONFIG": str(home.kubeconfig)})
+    home.parts.start(cert_manager.NAME, [built / cert_manager.NAME], {"KUBECONFIG": str(home.kubeconfig)})
     values = "--set=certificates.source=cert-manager,gateway.enabled=true,gateway.policy.kind=GatewayPolicy"
     releases.helm(home, "install", "muster", str(manifests.CHART), "--create-namespace", "--no-hooks", values)
     ready = home.kubectl(
@@ -84,7 +85,7 @@ def test_webhook_and_extender_work_with_its_certificates_and_after_a_renewal(
     home.parts.stop("cert-manager")  # or it would repair a bundle that the upgrade has removed
     releases.helm(home, "upgrade", "muster", str(manifests.CHART), "--no-hooks", values, "--set=protectQueue=false")
     assert is_injected()
-    home.parts.start("cert-manager", [program], {"KUBECONFIG": str(home.kubeconfig)})
+    home.parts.start(cert_manager.NAME, [built / cert_manager.NAME], {"KUBECONFIG": str(home.kubeconfig)})
 
     site = sites.of(home)
     files = f"--tls-certificate={server}/tls.crt", f"--tls-key={server}/tls.key", f"--client-ca={server}/ca.crt"

@@ -1,7 +1,6 @@
 """The controller of agent-sandbox with its extensions: warm pools, their templates and claims."""
 
 import asyncio
-import re
 from pathlib import Path
 
 from scheduler.common.apiserver import client
@@ -10,15 +9,7 @@ from tests.testbed.machine import process
 
 NAME, PROGRAM = "agent-sandbox", "agent-sandbox-controller"
 CORE, EXTENSIONS = "agents.x-k8s.io/v1beta1", "extensions.agents.x-k8s.io/v1beta1"
-
-
-def _drop_client_metrics(source: Path) -> None:
-    """Remove the one call that needs a newer controller-runtime than the other controllers have."""
-    main = source / "cmd" / PROGRAM / "main.go"
-    main.write_text(re.sub(r"metrics\.RegisterRESTClientMetrics\([^)]*\)", "_ = metrics.Registry", main.read_text()))
-
-
-MODULE = copied_modules.Module(NAME, "sigs.k8s.io/agent-sandbox", (PROGRAM,), "k8s", _drop_client_metrics)
+MODULE = copied_modules.Module(NAME, "sigs.k8s.io/agent-sandbox", (PROGRAM,), "k8s", shared="operators")
 
 
 def start(home: controller.Cluster) -> process.Process:

@@ -1,7 +1,7 @@
-"""Builds the programs of a Go module from a copy of its source, with the libraries of the lock `controllers`.
+"""Builds the programs of a Go module from a copy of its source, with the libraries of a shared lock.
 
 As a dependency, the module would raise the versions of those libraries, and Go would compile all of them again. The
-part's own lock has the module, and the libraries that `controllers` lacks.
+part's own lock has the module, and the libraries that the shared one lacks or has in too old a version.
 """
 
 import json
@@ -14,14 +14,12 @@ from pathlib import Path
 
 from tests.testbed import build, versions
 
-SHARED = "controllers"
-
 
 @dataclass(frozen=True)
 class Module:
     """`programs` are folders of its ``cmd``, and `manifests` is the folder of its YAML files.
 
-    `edit` changes the copy, and `files` are those of ours that it adds.
+    `shared` names the lock of its libraries. `main` is our own source of its only program, and `edit` changes the copy.
     """
 
     part: str
@@ -29,12 +27,13 @@ class Module:
     programs: Sequence[str]
     manifests: str
     edit: Callable[[Path], None] | None = None
-    files: Sequence[Path] = ()
+    main: Path | None = None
+    shared: str = "controllers"
 
     def folder(self, report: build.Report = print, only: Sequence[str] = ()) -> Path:
         """Return the folder with the manifests and the programs, or `only` some. Build those that the cache lacks."""
-        files = [versions.LOCKS / f"{SHARED}.mod", *([Path(self.edit.__code__.co_filename)] if self.edit else [])]
-        made = build.Source(self.part, self.part, files=(*files, *self.files)).folder()
+        files = (versions.LOCKS / f"{self.shared}.mod", self.edit and Path(self.edit.__code__.co_filename), self.main)
+        made = build.Source(self.part, self.part, files=tuple(filter(None, files))).folder()
         with build.alone(made, report):
             if missing := [name for name in only or self.programs if not (made / name).exists()]:
                 report(f"building {self.part}")
@@ -59,11 +58,17 @@ class Module:
         shared, own, *sums = (
             (versions.LOCKS / f"{lock}.{suffix}").read_text()
             for suffix in ("mod", "sum")
-            for lock in (SHARED, self.part)
+            for lock in (self.shared, self.part)
         )
         libraries = "".join(re.findall(r"(?ms)^require \(.*?^\)\n", own))
+        for name in re.findall(r"(?m)^\t(\S+) ", libraries):
+            shared = re.sub(rf"(?m)^\t{re.escape(name)} .*\n", "", shared)
+        libraries += "".join(re.findall(r"(?m)^exclude .*\n", own))
         (source / "go.mod").write_text(re.sub(r"^module .*", f"module {self.path}", shared) + libraries)
         (source / "go.sum").write_text("".join(sums))
+        if self.main:
+            (source / "cmd" / self.programs[0]).mkdir(parents=True)
+            shutil.copy(self.main, source / "cmd" / self.programs[0])
         if self.edit:
             self.edit(source)
         return source

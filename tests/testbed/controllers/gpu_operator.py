@@ -34,13 +34,11 @@ def _add_program(source: Path) -> None:
     functions = re.findall(r"(?ms)^func (?:gpuPodSpecFilter|PodHasNVIDIAGPUClaim)\(.*?^}\n", text)
     constants = re.findall(r"(?m)^const NVIDIAGPUDRADriverName .*\n", text)
     folder = source / "cmd" / PROGRAM
-    folder.mkdir()
     (folder / "filter.go").write_text("".join((IMPORTS, *constants, *functions)).replace("controllers.", ""))
-    shutil.copy(MAIN, folder)
     shutil.rmtree(source / "vendor", ignore_errors=True)
 
 
-MODULE = copied_modules.Module(NAME, "github.com/NVIDIA/gpu-operator", (PROGRAM,), "manifests", _add_program, (MAIN,))
+MODULE = copied_modules.Module(NAME, "github.com/NVIDIA/gpu-operator", (PROGRAM,), "manifests", _add_program, MAIN)
 
 
 def start_upgrades(home: controller.Cluster, namespace: str, policy: JsonObject) -> process.Process:

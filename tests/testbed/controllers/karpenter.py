@@ -2,16 +2,18 @@
 
 import asyncio
 import json
+import shutil
 import urllib.request
 from collections.abc import Sequence
+from pathlib import Path
 
 import yaml
 
 from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
 from tests.patience import patient
-from tests.testbed import build
-from tests.testbed.controllers import controller, manifests
+from tests.testbed import versions
+from tests.testbed.controllers import controller, copied_modules, manifests
 from tests.testbed.machine import ports, process
 
 NAME, VERSION = "karpenter", "karpenter.sh/v1"
@@ -21,6 +23,16 @@ NODE_CLASS = {"group": "karpenter.kwok.sh", "kind": "KWOKNodeClass", "name": "de
 H100, A100 = "p5.48xlarge", "p4de.24xlarge"
 PRICES = {H100: 98.0, A100: 41.0}
 READY_S = patient(30)
+CRDS = "pkg/apis/crds"
+
+
+def _gather_crds(source: Path) -> None:
+    shutil.copytree(source / "kwok/apis/crds", source / CRDS, dirs_exist_ok=True)
+
+
+MODULE = copied_modules.Module(
+    NAME, "sigs.k8s.io/karpenter", (NAME,), CRDS, _gather_crds, versions.HARNESS / NAME / "main.go"
+)
 
 
 def start(home: controller.Cluster) -> process.Process:
@@ -28,7 +40,7 @@ def start(home: controller.Cluster) -> process.Process:
     asyncio.run(_install(home))
     types, health = home.folder / "instance-types.json", ports.one()
     types.write_text(json.dumps(list(map(_instance_type, PRICES))))
-    argv = [str(build.karpenter_program()), "--disable-leader-election", "--disable-cluster-state-observability"]
+    argv = [str(MODULE.folder() / NAME), "--disable-leader-election", "--disable-cluster-state-observability"]
     argv += [f"--instance-types-file-path={types}", f"--health-probe-port={health}"]
     return home.parts.start(NAME, argv, {"KUBECONFIG": str(home.kubeconfig)}, lambda: _is_ready(health), READY_S)
 
@@ -42,7 +54,7 @@ def node_pool(name: str, types: Sequence[str] = (H100,), idle: str = "0s") -> Js
 
 
 async def _install(home: controller.Cluster) -> None:
-    files = sorted(build.karpenter_program().with_name("module").glob("*/apis/crds/*.yaml"))
+    files = sorted((MODULE.folder() / CRDS).glob("*.yaml"))
     kind = {"apiVersion": f"{NODE_CLASS['group']}/v1alpha1", "kind": NODE_CLASS["kind"]}
     node_class = {**kind, "metadata": {"name": NODE_CLASS["name"]}, "spec": {}}
     async with await client.Client.connect(home.kubeconfig) as api:

@@ -1,4 +1,4 @@
-"""KEDA's operator and metrics adapter, without the triggers, secret stores and exporters that link other services' clients."""
+"""KEDA's operator and metrics adapter, without the triggers and secret stores that link other services' clients."""
 
 import re
 from pathlib import Path
@@ -19,24 +19,26 @@ REMOVED = (
     "scaling/resolver/*_handler.go",
     "eventemitter/azure_event_grid_topic_handler.go",
     "eventemitter/cloudevent_http_handler.go",
-    "metricscollector/opentelemetry.go",
     "util/ginkgo_reporter.go",
 )
 
+RESOLVERS = "scaling/resolver/scale_resolvers.go"
 EDITS = (
-    ("scaling/resolver/scale_resolvers.go", r"^(\t+)if triggerAuthSpec\.\w+(Vault|SecretManager) != nil.*?^\1}\n", ""),
+    (RESOLVERS, r"^(\t+)if triggerAuthSpec\.\w+(Vault|SecretManager|ServicePrincipal) != nil.*?^\1}\n", ""),
+    (RESOLVERS, r'^\t"[^"\n]*/scalers/azure"\n', ""),
+    (RESOLVERS, r" \|\| !vaultAddressesEqual\(endpoint, endpoint\)", ""),
+    (RESOLVERS, r"\Z", 'const DefaultVaultKubernetesAuthTokenFile = ""'),
     (
         "eventemitter/eventemitter.go",
         r"^\tif spec\.Destination\.\w+ != nil {\s+eventHandler, .*?^\t}",
         "_, _ = authParams, podIdentity",
     ),
-    ("metricscollector/metricscollectors.go", r"^\tif enableOpenTelemetryMetrics {\n\t\totel.*?^\t}", ""),
-    ("metricscollector/metricscollectors.go", r"\Z", 'const defaultNamespace = "default"'),
+    ("metricscollector/opentelemetry.go", r"semconv/v1\.43\.0", "semconv/v1.41.0"),
     ("scalers/authentication/authentication_helpers.go", r'^func .*|^\t(\w+ )?"(?!k8s\.io)[^\n]*', ""),
     ("scalers/prometheus_scaler.go", r"^\tif !meta\.PrometheusAuth\.Disabled\(\) {.*?^\t}\n", ""),
-    ("scalers/prometheus_scaler.go", r'^\t"(errors|[^"\n]*/scalers/(aws|azure|gcp))"\n', ""),
+    ("scalers/prometheus_scaler.go", r'^\t(corev1 .*?|"(errors|[^"\n]*/(aws|azure|gcp|oauth2|eventreason))")\n', ""),
 )
-"""Files that call the removed ones or link a client themselves, each with a pattern and its replacement."""
+"""Files that call the removed ones, link a client themselves or need a newer library, each with a pattern and its replacement."""
 
 
 def _trim(source: Path) -> None:

@@ -1,6 +1,6 @@
 """An API server in this process, for demos and for tests that need thousands of fast runs.
 
-    async with embedded.Server(version="1.37") as server:
+    async with embedded.Server(version="1.38") as server:
         async with await client.Client.connect(server.kubeconfig(path)) as api: ...
 
 It is a verified fake: ``tests/testbed/contract`` runs against it and against kube-apiserver. Not here: authentication,

@@ -38,7 +38,7 @@ class Server:
 
     grants_access = True
 
-    def __init__(self, version: str = "1.37", run: frozenset[str] = controllers.ALL) -> None:
+    def __init__(self, version: str = "1.38", run: frozenset[str] = controllers.ALL) -> None:
         self.version, self.url = version, ""
         self.store = store.Store()
         self.objects = objects.Objects(self.store, int(version.split(".")[1]))

@@ -15,6 +15,7 @@ import orjson
 from scheduler.core.model import nodes
 from scheduler.core.model.machine_models import catalog
 from scheduler.core.model.resource_slices import node_slices
+from tests.testbed import versions
 from tests.testbed.fleet import presets, vendor_slices
 
 BLOCK_LABEL, RACK_LABEL = "muster.dev/block", "muster.dev/rack"
@@ -27,7 +28,7 @@ MAX_PODS = 110
 MARKS = {field: f"mark-of-the-{field}" for field in ("name", "zone", "block", "rack")}
 """Stand for a member's names in a template; nothing in them that JSON escapes."""
 
-NEWEST = 37
+NEWEST = versions.kubernetes().minor
 """Minor version of Kubernetes whose slice layout is the default."""
 
 

@@ -10,11 +10,12 @@ from tools.manual import sources
 MODULES = {
     "containerd": ("containerd", "github.com/containerd/containerd/v2"),
     "Kueue": ("controllers", "sigs.k8s.io/kueue"),
-    "LeaderWorkerSet": ("controllers", "sigs.k8s.io/lws"),
-    "Kubeflow Trainer": ("controllers", "github.com/kubeflow/trainer/v2"),
-    "Kubeflow Training Operator": ("controllers", "github.com/kubeflow/training-operator"),
-    "MPI Operator": ("controllers", "github.com/kubeflow/mpi-operator"),
-    "KubeRay": ("controllers", "github.com/ray-project/kuberay/ray-operator"),
+    "JobSet": ("operators", "sigs.k8s.io/jobset"),
+    "LeaderWorkerSet": ("operators", "sigs.k8s.io/lws"),
+    "Kubeflow Trainer": ("operators", "github.com/kubeflow/trainer/v2"),
+    "Kubeflow Training Operator": ("operators", "github.com/kubeflow/training-operator"),
+    "MPI Operator": ("operators", "github.com/kubeflow/mpi-operator"),
+    "KubeRay": ("operators", "github.com/ray-project/kuberay/ray-operator"),
     "NVIDIA's device plugin": ("nvidia-device-plugin", "github.com/NVIDIA/k8s-device-plugin"),
     "Karpenter": ("karpenter", "sigs.k8s.io/karpenter"),
     "agent-sandbox": ("agent-sandbox", "sigs.k8s.io/agent-sandbox"),
@@ -28,7 +29,6 @@ MODULES = {
 def test_the_table_has_the_pinned_versions() -> None:
     pinned = {name: versions.locked(*module).removeprefix("v") for name, module in MODULES.items()}
     pinned |= {name: versions.PINS["tool"][name.lower()]["conda"][0].split("=")[1] for name in ("Helm", "Prometheus")}
-    pinned["JobSet"] = versions.PINS["tool"]["jobset"]["release"]["version"].removeprefix("v")
     pinned["Helm 3"] = versions.PINS["helm3"]
     pinned["llama.cpp"] = versions.PINS["llama"]
     pinned["Kubernetes"] = f"{versions.FLOOR}, {versions.NEWEST}"

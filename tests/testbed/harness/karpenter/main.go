@@ -2,12 +2,12 @@
 package main
 
 import (
-	"log"
-
+	"github.com/samber/lo"
 	"k8s.io/client-go/rest"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/manager"
 	kwok "sigs.k8s.io/karpenter/kwok/cloudprovider"
+	"sigs.k8s.io/karpenter/pkg/cloudprovider"
 	"sigs.k8s.io/karpenter/pkg/controllers"
 	"sigs.k8s.io/karpenter/pkg/controllers/state"
 	"sigs.k8s.io/karpenter/pkg/operator"
@@ -22,14 +22,14 @@ func onLoopback(config *rest.Config, options manager.Options) (manager.Manager, 
 
 func main() {
 	ctrl.NewManager = onLoopback
+	lo.Must0(cloudprovider.SetCapacityTypeClassResolver(kwok.CapacityTypes))
+	cloudprovider.SetNodeClaimPriceProvider(kwok.NodeClaimPriceProvider{})
 	ctx, op := operator.NewOperator()
-	types, err := kwok.ConstructInstanceTypes(ctx)
-	if err != nil {
-		log.Fatal(err)
-	}
+	types := lo.Must(kwok.ConstructInstanceTypes(ctx))
 	api := op.GetClient()
 	cloud := kwok.NewCloudProvider(ctx, api, types)
 	cluster := state.NewCluster(op.Clock, api, cloud)
-	all := controllers.NewControllers(ctx, op.Manager, op.Clock, api, op.EventRecorder, cloud, cloud, cluster, op.InstanceTypeStore)
+	all := controllers.NewControllers(ctx, op.Manager, op.Clock, api, op.EventRecorder, cloud, cloud, cluster, op.InstanceTypeStore,
+		op.PredictionStore)
 	op.WithControllers(ctx, all...).Start(ctx)
 }

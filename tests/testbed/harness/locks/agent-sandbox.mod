@@ -1,8 +1,8 @@
 module muster.dev/testbed
 
-go 1.26.0
+go 1.27.0
 
-require sigs.k8s.io/agent-sandbox v1.0.12
+require sigs.k8s.io/agent-sandbox v1.0.13
 
 require (
 	github.com/felixge/fgprof v0.9.5

@@ -129,7 +129,7 @@ func trainer(ctx context.Context, _ []string) {
 	manager := newManager(50, 100)
 	runtimes, err := trainerruntimes.New(ctx, manager.GetClient(), manager.GetFieldIndexer(), &trainerconfig.Configuration{})
 	must(err)
-	_, err = trainercontrollers.SetupControllers(manager, runtimes, ctrlcontroller.Options{})
+	_, err = trainercontrollers.SetupControllers(manager, runtimes, ctrlcontroller.Options{}, nil)
 	must(err)
 	must(manager.Start(ctx))
 }
@@ -146,7 +146,7 @@ func kuberay(ctx context.Context, args []string) {
 	batch.AddToScheme(manager.GetScheme())
 	clusters := ray.RayClusterReconcilerOptions{BatchSchedulerManager: batch}
 	jobs := ray.RayJobReconcilerOptions{BatchSchedulerManager: batch}
-	must(ray.NewReconciler(ctx, manager, clusters).SetupWithManager(manager, 1))
+	must(ray.NewReconciler(manager, clusters).SetupWithManager(manager, 1))
 	must(ray.NewRayJobReconciler(ctx, manager, jobs, noRay{}).SetupWithManager(manager, 1))
 	must(ray.NewRayServiceReconciler(ctx, manager, noRay{}).SetupWithManager(manager, 1))
 	must(manager.Start(ctx))
