@@ -47,7 +47,7 @@ async def test_the_verbs_answer_what_kube_scheduler_reads() -> None:
 async def test_recorded_requests_pass() -> None:
     decided = given.decided()
     async with asking(server.Routes(lambda: decided)) as session:
-        for minor in (34, 37):
+        for minor in (34, 38):
             for verb in ("filter", "prioritize"):
                 recorded = given.golden(f"extender-{verb}-1.{minor}.json")
                 async with session.post(f"/{verb}", json=recorded) as answer:

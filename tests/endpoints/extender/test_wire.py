@@ -13,7 +13,7 @@ from tests.endpoints import given
 
 
 @pytest.mark.parametrize("verb", ["filter", "prioritize"])
-@pytest.mark.parametrize("minor", [34, 37])
+@pytest.mark.parametrize("minor", [34, 38])
 def test_what_kube_scheduler_really_sent_is_read(verb: str, minor: int) -> None:
     recorded = given.golden(f"extender-{verb}-1.{minor}.json")
     asked = extender_messages.read_args(json.dumps(recorded).encode())

@@ -92,8 +92,8 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
     spec_types = {
         "LeaderWorkerSetSpec": "groupIdentity groupReplacementPolicy leaderWorkerTemplate:LeaderWorkerTemplate "
         "networkConfig placementPolicy podTerminationPolicy replicas rolloutStrategy scheduling startupPolicy",
-        "LeaderWorkerTemplate": "leaderTemplate:PodTemplate persistentVolumeClaimRetentionPolicy restartPolicy size "
-        "subGroupPolicy volumeClaimTemplates workerTemplate:PodTemplate",
+        "LeaderWorkerTemplate": "leaderTemplate:PodTemplate maxGroupRestarts persistentVolumeClaimRetentionPolicy "
+        "restartBackoff restartPolicy size subGroupPolicy volumeClaimTemplates workerTemplate:PodTemplate",
     }
 
     def owner_name_of_pod(self, pod: pods.Pod) -> str:

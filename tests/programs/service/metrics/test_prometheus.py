@@ -163,7 +163,7 @@ async def test_every_panel_shows_data(home: live.Cluster, tmp_path: Path) -> Non
         async with aiohttp.ClientSession() as session:
             for verb in ("filter", "prioritize"):
                 async with session.post(
-                    f"http://127.0.0.1:{port}/{verb}", json=given.golden(f"extender-{verb}-1.37.json")
+                    f"http://127.0.0.1:{port}/{verb}", json=given.golden(f"extender-{verb}-1.38.json")
                 ):
                     pass
         for title, query in panels():
