@@ -111,7 +111,11 @@ async def test_a_flavor_without_a_topology_needs_no_feature_gates(kueue_without_
     assert len(await team.racks((await team.bound(2)).values())) == 1
     await team.apply(deployment("serve", 3))
     await team.bound(3)
-    assert await queues.used_gpus(team) == 19
+
+    async def all_counted() -> bool:
+        return await queues.used_gpus(team) == 19
+
+    await team.until(all_counted)
 
 
 async def test_all_kinds_share_one_quota_and_keep_their_topology(configured_kueue: None, team: teams.Team) -> None:

@@ -202,3 +202,9 @@ def test_who_runs_already_ends_too(tmp_path: Path) -> None:
     made = run(tmp_path, [queue("q", 8), *running, workload("next", "q", 8)], "--lasts", "1h")
     assert made["happened"] == ["finished a", "finished b", "admitted next", "finished next"]
     assert [each["time_s"] for each in made["happenings"]] == [3600, 3600, 3600, 7200]
+
+
+def test_a_later_field_that_is_named_after_an_old_one_is_no_typo(tmp_path: Path) -> None:
+    run(tmp_path, [queue("q", 8, stopPolicyMode="Later")])
+    code, _, notes = command_line.call("kueue", tmp_path / "queues.yaml")
+    assert code == 0 and "has no field spec.stopPolicyMode" in notes
