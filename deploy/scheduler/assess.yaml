@@ -65,3 +65,6 @@ rules:
   - apiGroups: ["topology.volcano.sh"]
     resources: [hypernodes]
     verbs: [list]
+  - apiGroups: ["trainer.kubeflow.org"]
+    resources: [trainjobs]
+    verbs: [list]

@@ -179,6 +179,10 @@ rules:
   - apiGroups: [ray.io]
     resources: [rayjobs]
     verbs: [list, watch]
+  # One with a deadline may not survive an eviction.
+  - apiGroups: [trainer.kubeflow.org]
+    resources: [trainjobs]
+    verbs: [list, watch]
   # A job that reaches its hard time limit is marked as failed.
   - apiGroups: [jobset.x-k8s.io]
     resources: [jobsets/status]
@@ -318,6 +322,9 @@ rules:
     verbs: [get]
   - apiGroups: [scheduling.sigs.k8s.io]
     resources: [podgroups]
+    verbs: [get]
+  - apiGroups: [trainer.kubeflow.org]
+    resources: [trainjobs]
     verbs: [get]
   # `queue` and `explain` ask the scheduler, with a reader's token.
   - apiGroups: [""]

@@ -40,7 +40,7 @@ LATER = frozenset(
         *("restart_is_futile", "stateful", "separate_gpus", "parents", "recorded_gpus", "policy"),
         *("time_limit_s", "soft_limit_s", "keeps_order", "notice_s", "binds_directly", "division", "admitted_by"),
         *("sharing", "no_mig_mode", "companions", "Replica.service", "Replica.revision", "Replica.image_nodes"),
-        *("resumable", "own_priority", "blocked_milli", "avoids_borrowing"),
+        *("resumable", "own_priority", "blocked_milli", "avoids_borrowing", "eviction_risk"),
     }
 )
 """Fields of requests and gangs that release 0.1.0 did not have: unused, they leave the hash of a trace as it was."""

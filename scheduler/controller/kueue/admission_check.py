@@ -35,7 +35,7 @@ from scheduler.controller.messages import reservation_answer
 from scheduler.core.model import names
 from scheduler.inputs.objects import kueue
 
-CONTROLLER = "muster.dev/placement"
+CONTROLLER = kueue.CHECK_CONTROLLER
 """The ``spec.controllerName`` of Muster's AdmissionChecks."""
 
 ACTIVE = "Active"

@@ -10,11 +10,13 @@ from scheduler.controller.messages import (
     event_messages,
     gang_messages,
     report_messages,
+    risk_messages,
     wording,
     workload_names,
 )
 from scheduler.core.gang import effects
 from scheduler.core.model import divisions, names, reasons, time_limits
+from scheduler.core.model.eviction_risks import Risk
 from scheduler.inputs.objects.pods import Pod
 
 
@@ -74,6 +76,8 @@ def of_shrinking(facts: EvictionFacts, lacks_retries: bool) -> str:
     division = gang.placement.gang.division if gang.placement else divisions.DEFAULT
     if lacks_retries:
         outlook = "but its job has too few retries for these deletions, and is expected to fail"
+    elif problem := _problem(facts):
+        outlook = f"and may fail or lose work, because {problem}"
     elif division.is_guess and len(gang.ranked) < gang.workload.needed:
         outlook = "so that its job uses fewer retries, but probably cannot work until the replacements start"
     else:
@@ -135,22 +139,37 @@ def _after_loss(facts: EvictionFacts, outlook: str) -> str:
     return f"it loses up to {gang_messages.work(facts.lost_gpu_s)} of work, and {outlook}"
 
 
+def _problem(facts: EvictionFacts) -> str:
+    """Return why the workload may not survive the eviction of these pods although a controller recreates them, or ""."""
+    gang = facts.gang.workload.gang or (facts.gang.placement.gang if facts.gang.placement else None)
+    if gang is None or not gang.movable or not any(pod.node for pod in facts.pods):
+        return ""
+    # Whether the retries of a Job suffice for this one eviction is known exactly.
+    return (
+        "" if gang.eviction_risk in (Risk.NONE, Risk.JOB_RETRIES) else risk_messages.ADVICE[gang.eviction_risk].problem
+    )
+
+
 def _outlook(facts: EvictionFacts) -> str:
     if facts.stopped:
         return "it will not start again"
-    if facts.may_fail:
+    if problem := _problem(facts):
+        outlook = f"it may fail or lose work, because {problem}"
+    elif facts.may_fail:
         outlook = "it may fail instead of starting again, because its failure policy or retry limit counts evicted pods"
     elif gang_messages.is_one_pod(facts.gang):
         outlook = gang_messages.ONE_NOT_REMADE if facts.gang.bare else "its controller has to recreate it"
     elif facts.gang.bare:
         outlook = "no controller will recreate its pods: apply them again, or run them in a Job"
+    elif (asked := facts.gang.workload.gang) and not asked.movable and any(pod.node for pod in facts.pods):
+        outlook = "its controller may not start it again"
     else:
         outlook = "its pods will be recreated and queued again"
     return _after_loss(facts, outlook)
 
 
 def _restart(facts: EvictionFacts) -> str:
-    if not facts.new_nodes:
+    if not facts.new_nodes or _problem(facts):
         return _outlook(facts)
     return _after_loss(
         facts,

@@ -17,6 +17,7 @@ from scheduler.controller.messages import (
     missing_pod_messages,
     plugin_messages,
     retry_advice,
+    risk_messages,
     step_messages,
 )
 from scheduler.core.gang.parts import reserved_capacity
@@ -68,9 +69,12 @@ def borrows_without_restart(ctx: Context, report: Report) -> str:
     gang = ctx.machine.placed_gangs[report.gang.key].gang
     is_too_large = ctx.machine.ledger.is_larger_than_nominal_quota(gang)
     why = "has no quota that could hold it" if is_too_large else "has used up its quota"
+    borrows = f"this workload is borrowing GPUs, because tenant {gang.tenant} {why}"
+    if gang.movable and gang.eviction_risk:
+        return f"{borrows}. {risk_messages.describe('It', gang.eviction_risk)}, or raise the tenant's nominal quota"
     return (
-        f"this workload is borrowing GPUs, because tenant {gang.tenant} {why}. It cannot restart, so a reclaim would "
-        f"end it: raise the tenant's nominal quota, or run the workload as a Job"
+        f"{borrows}. It cannot restart, so a reclaim would end it: raise the tenant's nominal quota, or run the "
+        "workload as a Job"
     )
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from scheduler.controller.messages import wording
+from scheduler.controller.messages import risk_messages, wording
 from scheduler.core.gang.tenants import tenant_trees
 from scheduler.core.model import names
 from scheduler.core.model.causes import Cause
@@ -43,8 +43,8 @@ WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the argu
         f"{_who(tenant)} is using {used / 1000:g} of at most {most} {_gpus(model)}, and this workload needs "
         f"{need / 1000:g} more"
     ),
-    CannotRestart=lambda tenant, model, used, nominal, need: (
-        f"it cannot restart after an eviction, so it does not borrow; tenant {tenant} has a quota of {nominal} "
+    CannotRestart=lambda tenant, model, used, nominal, need, risk="": (
+        f"{risk_messages.describe_no_borrowing(risk)}; tenant {tenant} has a quota of {nominal} "
         f"{_gpus(model)}, workloads that come first are using {used / 1000:g}, and this workload needs {need / 1000:g}"
     ),
     NoQuota=lambda tenant, model: f"tenant {tenant} has no quota for {_gpus(model)}: add one to its spec.quotas",

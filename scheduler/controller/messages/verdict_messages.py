@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from scheduler.controller.messages import wording
+from scheduler.controller.messages import risk_messages, wording
 from scheduler.core.model import devices, names
 from scheduler.core.model.causes import Cause
 from scheduler.core.model.reasons import format_count, summarize_names
@@ -119,7 +119,8 @@ wording.define(
     WaitForEnds="wait for running workloads to end",
     WaitForGangs=lambda gangs: f"wait for {summarize_names(gangs, NAMED)} to end",
     RequestLess="request fewer GPUs",
-    AllowBorrowing=f'set {names.MAY_BORROW}: "true" to accept that a reclaim would end it',
+    SurviveEviction=lambda risk: risk_messages.ADVICE[risk].remedy,
+    AllowBorrowing=f'set {names.MAY_BORROW}: "true" to accept that a reclaim can end it',
     RaiseQuota="raise the quota",
     RaiseLimit=lambda tenant, model, gpus: (
         f"raise that limit by {format_count(gpus, f'{model} GPU' if model else 'GPU')}"

@@ -73,6 +73,7 @@ class Evictor:
     record: RecordEvent = field(default=lambda _subject, _reason, _note: None, kw_only=True)
     max_grace_s: int = field(default=0, kw_only=True)
     may_suspend: Callable[[], bool] = field(default=lambda: False, kw_only=True)
+    must_fail_its_job: Callable[[pods.Pod], bool] = field(default=lambda _: False, kw_only=True)
     delay_replacements: Callable[[list[pods.Pod]], Awaitable[None]] | None = field(default=None, kw_only=True)
     _deletion_refusals: dict[str, str] = field(default_factory=dict, init=False)
 
@@ -188,16 +189,13 @@ class Evictor:
                 await self.api.run_concurrently(
                     self._set_eviction_condition(pod, eviction_condition) for pod in members if not pod.evicted
                 )
-                if self.delay_replacements and self._should_hide_from_job_failures(eviction_condition):
-                    await self.delay_replacements(members)
+                uncounted = self._pods_to_hide_from_job(members, eviction_condition)
+                if self.delay_replacements and uncounted:
+                    await self.delay_replacements(uncounted)
                 if suspend and not any(self._shortened_grace_period_s(pod, eviction_condition) for pod in members):
-                    # A JobSet stops its Jobs one after another.
-                    if (
-                        self._should_hide_from_job_failures(eviction_condition)
-                        and len({pod.owner for pod in members}) > 1
-                    ):
+                    if len({pod.owner for pod in members}) > 1:  # A JobSet stops its Jobs one after another.
                         await self.api.run_concurrently(
-                            self._set_job_tracking_finalizer(pod, False) for pod in members if pod.tracked
+                            self._set_job_tracking_finalizer(pod, False) for pod in uncounted if pod.tracked
                         )
                     members, suspend = await suspend(members), None
                 if respect_disruption_budget and members:
@@ -223,12 +221,13 @@ class Evictor:
         if await self._try_pod_write(pod, self.api.patch(f"{_pod_api_path(pod)}/status", change, client.STRATEGIC)):
             faultpoint.reach("pod-marked")
 
-    def _should_hide_from_job_failures(self, eviction_condition: Condition) -> bool:
-        """Return whether pods that are evicted with this condition must not count as failures of their Job.
+    def _pods_to_hide_from_job(self, victims: list[pods.Pod], eviction_condition: Condition) -> list[pods.Pod]:
+        """Return the pods that must not count as failures of their Job when they are evicted with this condition.
 
-        That is so if Muster may suspend jobs, and the condition's reason is one after which the gang is requeued.
+        There are some only if Muster may suspend jobs, and the condition's reason is one after which the gang is requeued.
         """
-        return self.may_suspend() and eviction_condition["reason"] not in NON_REQUEUING_REASONS
+        is_free = self.may_suspend() and eviction_condition["reason"] not in NON_REQUEUING_REASONS
+        return [pod for pod in victims if is_free and not self.must_fail_its_job(pod)]
 
     async def _remove_without_job_failures(
         self,
@@ -241,9 +240,7 @@ class Evictor:
         If a removal is refused, the Job's finalizer is restored, because the Job must see when a remaining pod
         finishes.
         """
-        tracked = (
-            [pod for pod in victims if pod.tracked] if self._should_hide_from_job_failures(eviction_condition) else []
-        )
+        tracked = [pod for pod in self._pods_to_hide_from_job(victims, eviction_condition) if pod.tracked]
         try:
             await self.api.run_concurrently(self._set_job_tracking_finalizer(pod, False) for pod in tracked)
             await self.api.run_concurrently(remove(pod, eviction_condition) for pod in victims)

@@ -162,7 +162,7 @@ class GangReports:
         """
         for text in share_advice.whole_gpus(self.cache, gang.workload):
             self.record(gang, kubernetes_events.Reason.WHOLE_GPU_ASKED, text)
-        for job, text in job_advice.lacking(self.cache, gang.pods):
+        for job, text in job_advice.describe_jobs(self.cache, gang.workload, gang.pods):
             subject = kubernetes_events.Subject.owner(gang.workload.identity.namespace, job)
             self.recorder.record(subject, kubernetes_events.Reason.EVICTIONS_COUNT, text)
         for quota, text in resource_quotas.passed_by(self.cache, gang.workload):

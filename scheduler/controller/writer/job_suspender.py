@@ -20,11 +20,15 @@ from scheduler.controller.writer.annotated_jobs import Job
 from scheduler.inputs.cluster import caches, suspended_owners
 from scheduler.inputs.objects import job_suspensions, pods
 from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, operators
+from scheduler.inputs.workloads.operators import jobs
 
 CONTROLLER_TIMEOUT_S = 10.0
 """How long the controller gets to act on a suspension. Muster then deletes the remaining pods itself, and resumes."""
 
 POLL_S = 0.2
+
+ARGO_CD_KEYS = ("argocd.argoproj.io/", "helm.sh/hook")
+"""The prefixes of the labels and annotations with which Argo CD tracks a Job, or runs it as a hook."""
 
 log = structlog.get_logger()
 
@@ -56,7 +60,7 @@ def find_suspendable_job(
 ) -> Job | None:
     """Return the job whose suspension would evict the `victims` and no other running pod, or None.
 
-    Also return None if Kueue or another controller manages the job's ``spec.suspend``.
+    Also return None if Kueue or another controller manages the job's ``spec.suspend``, or Argo CD may await its end.
     """
     identity = identities.base(workload.identity)
     kind = operators.registry().kinds.get(identity.kind)
@@ -64,6 +68,8 @@ def find_suspendable_job(
         return None
     item = cache.store[kind.store].get((identity.namespace, identity.owner))
     if item is None or item["metadata"]["uid"] != workload.owner.uid or _is_suspension_managed_by_others(cache, item):
+        return None
+    if _may_be_awaited_by_argo_cd(item):
         return None
     leaving = {pod.uid for pod in victims}
     running = (
@@ -80,6 +86,17 @@ def _is_suspension_managed_by_others(cache: caches.ClusterCache, item: JsonObjec
     """Return whether Kueue, or an operator that has created a job, decides on its ``spec.suspend``."""
     is_queued = suspended_owners.QUEUE_NAME in gang_specs.labels(item) or bool(suspended_owners.workloads(cache, item))
     return is_queued or pods.controller(item["metadata"]).kind not in ("", "CronJob")
+
+
+def _may_be_awaited_by_argo_cd(item: JsonObject) -> bool:
+    """A resumed Job keeps the condition ``Suspended=False``, which Argo CD's health check takes for success."""
+    return any(key.startswith(ARGO_CD_KEYS) for key in (*gang_specs.labels(item), *gang_specs.annotations(item)))
+
+
+def must_fail_its_job(cache: caches.ClusterCache, pod: pods.Pod) -> bool:
+    """Return whether a pod's program has its work submitted again when it is evicted, so that its Job must not."""
+    item = cache.gangs.objects.get(jobs.KIND, pod.namespace, pod.owner.name) if pod.owner.kind == jobs.KIND else None
+    return pod.phase == "Running" and item is not None and jobs.is_resubmitted(item)
 
 
 async def suspend_job_and_get_remaining_pods(

@@ -270,21 +270,20 @@ class Reason(enum.Enum):
     """
 
     EVICTIONS_COUNT = ("EvictionsCount", "Warning", "Following")
-    """The Job may fail if it is preempted. There are three possible causes: Muster lacks the permission to suspend the
-    Job (chart value `suspendJobs`), the Job's `podFailurePolicy` fails it on the exit code of an evicted pod, or the
-    Job is a work queue (it has no `completions`).
+    """The Job may not survive an eviction, so by default it stays within its tenant's quota. For example, it is a work
+    queue, has a deadline, or has a `podFailurePolicy` that fails it on the exit code of an evicted pod.
 
     Object: Job
-    Remedy: Add the fields that the message names, such as a `podFailurePolicy` that ignores `DisruptionTarget`.
+    Remedy: Change the fields that the message names.
     """
 
     BORROWS_WITHOUT_RESTART = ("BorrowingWithoutRestart", "Warning", "Following")
-    """The gang is borrowing GPUs, and nothing would recreate its pods, so a reclaim would end it. Usually its tenant has
-    no quota that could hold it. It may also have started without Muster, or before the quota was lowered.
+    """The gang is borrowing GPUs, although it may not survive a reclaim. Usually its tenant has no quota that could hold
+    it. It may also have started without Muster, or before the quota was lowered.
 
     Object: workload and pods
-    Remedy: Raise the tenant's `nominal` quota, or run the workload as a Job. To accept the risk without this warning,
-        set `muster.dev/may-borrow: "true"`.
+    Remedy: Raise the tenant's `nominal` quota, or change the workload as the message says. To accept the risk without
+        this warning, set `muster.dev/may-borrow: "true"`.
     """
 
     BACKFILLS = ("BackfillStarted", "Normal", "Following")

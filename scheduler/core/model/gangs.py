@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple
 
-from scheduler.core.model import causes, divisions, node_constraints, requests
+from scheduler.core.model import causes, divisions, eviction_risks, node_constraints, requests
 
 MATCHABLE_ATTRIBUTES = ("rail", "driverVersion", "cudaDriverVersion", "productName", "architecture", "nvlinkDomain")
 """The device attributes that can be required to match across all devices of a gang."""
@@ -382,8 +382,7 @@ class Gang:
     within : str
         A domain to which another program has confined all pods, or "".
     movable : bool
-        Whether a controller recreates deleted pods, so that the gang can be restarted elsewhere. For a running gang,
-        `PlacedGang.survives_eviction` also considers its job's failure policy and retries.
+        Whether a controller recreates deleted pods, so that the gang can be restarted elsewhere.
     apart : Apart or None
         Anti-affinity to other gangs.
     waits_in_place : bool
@@ -453,6 +452,8 @@ class Gang:
     avoids_borrowing : bool
         Whether an eviction would end its work, and its user has not said whether it may borrow. See
         `Ledger.must_stay_within_nominal_quota`.
+    eviction_risk : Risk
+        Why an eviction may end it or lose a part of its work, even if it is `movable`.
 
     Raises
     ------
@@ -504,6 +505,7 @@ class Gang:
     mixes_models: bool = False
     own_priority: int | None = None
     avoids_borrowing: bool = False
+    eviction_risk: eviction_risks.Risk = eviction_risks.Risk.NONE
 
     def __post_init__(self) -> None:
         for problem in _gang_validation_errors(self):
@@ -512,6 +514,11 @@ class Gang:
     def is_follower_of(self, leader: str) -> bool:
         """Return whether this gang's pods are created after, and planned for by, the gang `leader` of the same workload."""
         return leader in self.parents
+
+    @property
+    def survives_eviction(self) -> bool:
+        """Whether an eviction only delays the gang's work. A record of jobs has `avoids_borrowing`, but no risk."""
+        return self.movable and not (self.eviction_risk or self.avoids_borrowing)
 
     @property
     def later_stage_roles(self) -> tuple[Role, ...]:

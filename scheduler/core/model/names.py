@@ -312,10 +312,10 @@ Values: `"true"` (the default) or `"false"`
 """
 
 MAY_BORROW = "muster.dev/may-borrow"
-"""Whether the gang may borrow GPUs that another tenant could reclaim. By default, a gang that cannot restart, such as a
-pod without a controller, borrows only if it is larger than its tenant's nominal quota, and all other gangs may borrow.
-With `"false"`, the gang never borrows, so it does not start if it is larger than the nominal quota. `"false"` also
-implies `muster.dev/preemptible: "false"`.
+"""Whether the gang may borrow GPUs that another tenant could reclaim. By default, a gang that may not survive an eviction,
+such as a pod without a controller or a Job with a deadline, borrows only if it is larger than its tenant's nominal
+quota, and all other gangs may borrow. With `"false"`, the gang never borrows, so it does not start if it is larger than
+the nominal quota. `"false"` also implies `muster.dev/preemptible: "false"`.
 
 Kind: annotation
 Object: workload, pod template or Pod

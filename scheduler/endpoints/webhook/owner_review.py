@@ -1,6 +1,6 @@
 """The webhook that validates workload objects with pod templates, such as Jobs.
 
-It denies ineffective or conflicting annotations, and warns about fields that a Job needs to survive an eviction.
+It denies ineffective or conflicting annotations, and warns if a workload may not survive an eviction.
 Checking here reaches the user, whereas warnings about pods go only to their controller.
 """
 
@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.http import admission_review
+from scheduler.controller.messages import risk_messages
 from scheduler.core.model import names
 from scheduler.core.model.annotations import (
     InvalidAnnotationsError,
@@ -18,15 +19,13 @@ from scheduler.core.model.annotations import (
 )
 from scheduler.endpoints.webhook import admission
 from scheduler.endpoints.webhook.pod_rules import ineffective_annotations
-from scheduler.inputs.workloads import interfaces, operators
+from scheduler.inputs.cluster import suspended_owners
+from scheduler.inputs.workloads import gang_specs, operators, survival
 from scheduler.inputs.workloads.groups import unread_keys
 
 type Notes = dict[str, str]
 
 ANNOTATIONS, LABELS = "annotations", "labels"
-
-REVIEWERS = {kind: each for each in operators.registry().workloads.values() for kind in each.reviewed_kinds}
-"""The operators of objects that are Jobs, or have templates of some."""
 
 UNWATCHED = ("Deployment", "StatefulSet", "CronJob")
 """Kinds whose own labels and annotations the scheduler does not read."""
@@ -46,6 +45,16 @@ class PodTemplate:
         return bool(self.spec.get("resourceClaims")) or ineffective_annotations.may_have_devices(
             self.annotations, self.spec
         )
+
+
+@dataclass(frozen=True)
+class _Permissions(gang_specs.Objects):
+    """The cluster as a new workload finds it: nothing of the workload exists yet."""
+
+    suspends_jobs: bool
+
+    def may_suspend(self) -> bool:
+        return self.suspends_jobs
 
 
 def decided(
@@ -69,8 +78,7 @@ def decided(
         for _, metadata in _metadata(item)
         for text in warnings_about_ignored_annotations(_map(metadata, ANNOTATIONS))
     )
-    reviewer = REVIEWERS.get(asked.kind.kind) if new else None
-    advice = dict.fromkeys(_advice(item, reviewer, may_suspend)) if reviewer else ()
+    advice = _advice(asked.kind.kind, item, may_suspend) if new else ()
     lost = _lost_marks(item) if asked.kind.kind in UNWATCHED else ()
     shares = dict.fromkeys(
         text
@@ -113,19 +121,19 @@ def _lost_marks(item: JsonObject) -> Iterator[str]:
         yield from (f"Muster does not read {key} here: set it on the pod template" for key in lost)
 
 
-def _advice(item: JsonObject, operator: interfaces.WorkloadOperator, may_suspend: bool) -> Iterator[str]:
-    """Yield a warning for each field that a Job with devices, at any depth in `item`, lacks to survive evictions."""
-    spec = item.get("spec")
-    template = spec.get("template") if isinstance(spec, dict) else None
-    if isinstance(template, dict) and "containers" in (template.get("spec") or {}):
-        if any(pod.may_have_devices for pod in _templates(item, "", {})):
-            yield from (
-                f"evictions can fail this Job: add {field}"
-                for field in operator.fields_needed_to_survive_eviction(item["spec"], may_suspend)
-            )
-        return
-    for _, part in _parts(item):
-        yield from _advice(part, operator, may_suspend)
+def _advice(kind: str, item: JsonObject, may_suspend: bool) -> list[str]:
+    """Return a warning for each reason why a workload with devices may not survive an eviction."""
+    known = operators.registry().workloads
+    if kind == "CronJob":
+        kind, item = "Job", {"metadata": {}, **((item.get("spec") or {}).get("jobTemplate") or {})}
+    if kind not in known or not any(pod.may_have_devices for pod in _templates(item, "", {})):
+        return []
+    # Whether the job's queue has Muster's check shows only later. If it has none, an Event gives the warning.
+    is_queued = suspended_owners.QUEUE_NAME in gang_specs.labels(item)
+    risks = survival.find_risks_of_owners([(known[kind], item)], (), _Permissions(may_suspend), is_queued)
+    warnings = [risk_messages.describe(f"this {kind}", risk) for risk in dict.fromkeys(risks)]
+    has_chosen = any(names.MAY_BORROW in pod.annotations for pod in _templates(item, "", {}))
+    return [*warnings, risk_messages.WAITS_FOR_QUOTA] if warnings and not has_chosen else warnings
 
 
 def _place(where: str, place: str) -> str:

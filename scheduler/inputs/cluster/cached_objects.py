@@ -5,8 +5,8 @@ from typing import Any, Protocol
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.inputs.cluster import admission_facts, gang_index, informer_store
-from scheduler.inputs.cluster.indexes import pod_sets
-from scheduler.inputs.objects import pod_defaults, pods
+from scheduler.inputs.cluster.indexes import kueue_workloads, pod_sets
+from scheduler.inputs.objects import kueue, pod_defaults, pods
 from scheduler.inputs.workloads import gang_specs, observed_gangs, operators, watched_kinds, well_known
 
 CORE_STORES = {well_known.WORKLOAD: "workloads.raw", well_known.PRIORITY_CLASS: "priorityclasses"}
@@ -20,6 +20,7 @@ class Sources(Protocol):
     gangs: gang_index.GangIndex
     indexed: pod_sets.PodSets
     admission: admission_facts.AdmissionFacts
+    queued_workloads: kueue_workloads.KueueWorkloads
 
     def pod_defaults(self, namespace: str) -> pod_defaults.PodDefaults: ...
 
@@ -77,6 +78,12 @@ class CachedObjects(gang_specs.Objects):
 
     def may_name(self, namespace: str, tenant: str) -> bool:
         return self._cache.may_name(namespace, tenant)
+
+    def is_requeued_by_kueue(self, uid: str) -> bool:
+        store = self._cache.store
+        own = (store[kueue.WORKLOADS][key] for key in self._cache.queued_workloads.by_owner.get(uid, ()))
+        checks = (store[kueue.CHECKS].get(("", check.name)) for workload in own for check in workload.checks)
+        return any(check and check.controller == kueue.CHECK_CONTROLLER for check in checks)
 
     def may_suspend(self) -> bool:
         return self._cache.admission.may_suspend

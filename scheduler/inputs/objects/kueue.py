@@ -53,6 +53,9 @@ _NO_DEVICE = re.compile(r"cpu|memory|pods|ephemeral-storage|hugepages-.*")
 
 _PREEMPTOR = re.compile(r"\(UID: ([^,)]+)")
 
+CHECK_CONTROLLER = "muster.dev/placement"
+"""The ``controllerName`` of Muster's AdmissionChecks."""
+
 MAX_RUN_TIME = "kueue.x-k8s.io/max-exec-time-seconds"
 """The label of a job that Kueue deactivates after some time. Kueue adds up all runs, so a restart does not reset it."""
 

@@ -15,6 +15,7 @@ from scheduler.inputs.workloads import (
     operators,
     roles,
     services,
+    survival,
     topology_requests,
     well_known,
 )
@@ -65,7 +66,7 @@ def of(
         else all(map(is_replaceable, members)),
     )
     gang = _described(bare_gang, gang_spec, members, everyone, objects, gang_roles)
-    return _with_borrowing(gang, gang_spec.item, members)
+    return _with_eviction_risk(gang, gang_spec.item, members, objects, gang_spec.owner)
 
 
 def as_foreseen(
@@ -82,7 +83,8 @@ def as_foreseen(
     """
     notes = (gang_specs.annotations(gang_spec.item), *(pod.annotations for pod in members))
     everyone = [annotations.parse_and_validate(each, gang_spec.where, includes_owner=False) for each in notes]
-    return _described(gang, gang_spec, members, everyone, objects)
+    gang = _described(gang, gang_spec, members, everyone, objects)
+    return _with_eviction_risk(gang, gang_spec.item, members, objects, gang_spec.owner)
 
 
 def _described(
@@ -193,15 +195,22 @@ def with_standing(
         notice_s=above.notice_s or gang.notice_s,
         resumable=annotations.combine_resumable_values((above.resumable, gang.resumable)),
     )
-    return _with_borrowing(gang, owner, with_devices)
+    return _with_eviction_risk(gang, owner, with_devices, objects)
 
 
-def _with_borrowing(gang: gangs.Gang, owner: JsonObject, members: Sequence[pods.Pod]) -> gangs.Gang:
-    """Keep a gang that cannot restart within its quota, unless its owner or a pod says whether it may borrow."""
-    if gang.movable or gang.guaranteed:
+def _with_eviction_risk(
+    gang: gangs.Gang,
+    settings: JsonObject,
+    members: Sequence[pods.Pod],
+    objects: gang_specs.Objects,
+    owner: pods.Owner | None = None,
+) -> gangs.Gang:
+    """Keep a gang that may not survive an eviction within its quota, unless an annotation says whether it may borrow."""
+    if not (risk := survival.find_risk(gang, members, objects, owner)):
         return gang
-    notes = (gang_specs.annotations(owner), *(pod.annotations for pod in members))
-    return replace(gang, avoids_borrowing=not any(map(annotations.has_valid_may_borrow_annotation, notes)))
+    notes = (gang_specs.annotations(settings), *(pod.annotations for pod in members))
+    is_stated = gang.guaranteed or any(map(annotations.has_valid_may_borrow_annotation, notes))
+    return replace(gang, eviction_risk=risk, avoids_borrowing=not is_stated)
 
 
 def _may_leave(members: Sequence[pods.Pod]) -> bool:

@@ -99,6 +99,10 @@ class Objects:
         """Return whether a Kueue pod group contains a pod that Muster places as a standalone pod."""
         return False
 
+    def is_requeued_by_kueue(self, uid: str) -> bool:
+        """Return whether Kueue would keep a job suspended after an eviction, because its queue has Muster's check."""
+        return False
+
     def may_suspend(self) -> bool:
         """Return whether Muster may suspend Jobs. No Job then counts the pods that Muster evicts."""
         return False

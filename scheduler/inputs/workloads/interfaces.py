@@ -19,6 +19,7 @@ from enum import Enum, auto
 from typing import Any, NamedTuple
 
 from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.core.model.eviction_risks import Risk
 from scheduler.core.model.gangs import ServiceName
 from scheduler.inputs.objects import job_suspensions, kueue, pod_spreading, pods, service_specs
 from scheduler.inputs.workloads import gang_names, gang_specs, holds, observed_gangs, watched_kinds
@@ -85,6 +86,22 @@ class Operator:
     """Labels whose values distinguish masters, heads and drivers from workers."""
     exclusive_labels: Mapping[str, tuple[str, str, str]] = {}
     """Maps each label that the project uses for exclusive placement to (enabling annotation, owner kind, unit name)."""
+    owner_kind = ""
+    """The kind of the first of `watches`, if its objects create the owners of gangs. A RayJob creates a RayCluster."""
+
+    def find_eviction_risks(
+        self, item: JsonObject, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> Iterable[Risk]:
+        """Return why an owner may not survive an eviction, apart from a deadline. Its pods may not exist yet."""
+        return ()
+
+    def has_deadline(self, item: JsonObject) -> bool:
+        """Return whether an owner fails after a time that includes the wait of its pods."""
+        return bool((item.get("spec") or {}).get("activeDeadlineSeconds"))
+
+    def is_evicted_whole(self, item: JsonObject) -> bool:
+        """Return whether an eviction takes all pods of an owner that needs all of them to start."""
+        return False
 
     def is_cleanup_pod(self, pod: pods.Pod) -> bool:
         """Return whether a pod runs after the rest of its workload, and is therefore standalone regardless of its labels."""
@@ -377,8 +394,6 @@ class WorkloadOperator(GangOperator):
     """The label that distinguishes the pods of a service's revisions."""
     retry_advice = ""
     """What lets the owner survive an eviction, if `could_fail_from_eviction` can be true."""
-    reviewed_kinds: tuple[str, ...] = ()
-    """The kinds that the webhook checks with `fields_needed_to_survive_eviction`."""
     pod_set_names: Mapping[str, str] = {}
     """Maps role names to Kueue pod set names, where they differ."""
 
@@ -430,14 +445,6 @@ class WorkloadOperator(GangOperator):
     ) -> tuple[str, str]:
         """Return placeholder values for the labels that controllers will add to identify a pod's workload and its Job."""
         return identity.owner, ""
-
-    def fields_needed_to_survive_eviction(self, spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
-        """Return the fields that must be added to a controller's spec for it to survive the eviction of its pods."""
-        return ()
-
-    def has_fixed_deadline(self, item: JsonObject) -> bool:
-        """Return whether an owner fails at a fixed time, which a restart does not postpone."""
-        return bool((item.get("spec") or {}).get("activeDeadlineSeconds"))
 
     def could_fail_from_eviction(
         self,

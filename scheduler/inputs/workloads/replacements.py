@@ -2,10 +2,9 @@
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
 
 from scheduler.core.model.causes import Cause
-from scheduler.inputs.objects import kueue, pods
+from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import gang_specs, identities, interfaces, observed_gangs, operators, well_known
 
 Replacement = interfaces.Replacement
@@ -78,20 +77,6 @@ def retry_limit(evicted: Iterable[pods.Pod], objects: gang_specs.Objects, spare:
         if objects.get(owner.kind, own[0].namespace, owner.name) and not _survives(operator, own, objects, spare):
             return Cause.from_facts("TooFewRetries", kind=owner.kind, name=owner.name, advice=operator.retry_advice)
     return None
-
-
-def can_afford_restart(members: Sequence[pods.Pod], objects: gang_specs.Objects) -> bool:
-    """Return whether a gang's owners have no deadline, and after an eviction still have the retries for one crash."""
-    for pod in {pod.owner: pod for pod in members}.values():
-        for each in operators.owning(pod):
-            owner = each.object_with_gang_settings(
-                each.gang_identity_of_owner(pod.namespace, each.owner_name_of_pod(pod)), objects
-            )
-            if each.has_fixed_deadline(owner) or kueue.MAX_RUN_TIME in gang_specs.labels(owner):
-                return False
-    # One rank's crash fails all the others, and a Job's backoffLimit counts each of them.
-    recreated = (replace(pod, uid=f"{pod.uid}-recreated") for pod in members)
-    return not (retry_limit(members, objects, spare=1) or retry_limit((*members, *recreated), objects, spare=0))
 
 
 def _survives(

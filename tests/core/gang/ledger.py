@@ -34,9 +34,13 @@ def is_resumable(gang: gangs.Gang) -> bool:
     return bool(gang.resumable) and gang.preemptible and not gang.serves
 
 
+def survives(gang: gangs.Gang) -> bool:
+    return gang.movable and not gang.eviction_risk
+
+
 def can_restart(gang: gangs.Gang) -> bool:
     is_stage = gang.parents or any(role.followers for role in gang.roles)
-    return gang.movable and gang.preemptible and not (gang.serves or is_stage)
+    return survives(gang) and gang.preemptible and not (gang.serves or is_stage)
 
 
 class Pod(NamedTuple):
@@ -274,7 +278,7 @@ class Ledger:
         ahead = (
             each
             for each in own
-            if each.serves or each.priority > gang.priority or not (each.movable and each.preemptible)
+            if each.serves or each.priority > gang.priority or not (survives(each) and each.preemptible)
         )
         used = sum(milli(each, len(self.pods[each.name])) for each in ahead)
         return self.is_confined(gang) and need > 0 and used + need > self.nominal(gang.tenant)

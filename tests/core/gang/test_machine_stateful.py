@@ -21,6 +21,7 @@ from scheduler.core.gang.parts import queues
 from scheduler.core.gang.queries import exclusions, queue_order
 from scheduler.core.model import gangs, nodes, reasons, requests
 from scheduler.core.model.advance_reservations import AdvanceReservation
+from scheduler.core.model.eviction_risks import Risk
 from scheduler.core.model.machine_models import gpu_models
 from scheduler.core.placement import engine, placements, scoring_policies, scorings
 from scheduler.core.snapshot import snapshots, topologies
@@ -141,7 +142,8 @@ def wishes(draw: strategies.DrawFn) -> dict[str, Any]:
     if kind == "job":
         return wish | {"time_limit_s": draw(among(0.0, 0.0, wish["lasts_s"] + 1))}
     if kind == "task":
-        return wish | {"movable": False, "avoids_borrowing": True, "resumable": None}
+        with_deadline = {"eviction_risk": Risk.DEADLINE, "avoids_borrowing": draw(among(True, True, False))}
+        return wish | {"resumable": None} | draw(among({"movable": False, "avoids_borrowing": True}, with_deadline))
     if kind == "elastic":
         return wish | {"pods": dict.fromkeys(wish["pods"], 4), "min_member": 1}
     if kind == "leader":

@@ -1,14 +1,16 @@
 """What whoever applies a Job or a JobSet reads about its annotations."""
 
-import json
 from typing import Any
 
 import pytest
 
+from scheduler.controller.messages import risk_messages
 from scheduler.core.model import names
+from scheduler.core.model.eviction_risks import Risk
 from scheduler.endpoints.webhook import owner_review
 from tests.endpoints.webhook import reviews
 from tests.endpoints.webhook.reviews import UID, asked_of_owner
+from tests.support import operator_manifests
 
 SLIP = {"muster.dev/requierd-level": "rack"}
 MEANT = f"did you mean {names.REQUIRED_LEVEL}?"
@@ -119,16 +121,15 @@ def test_objects_without_our_annotations_pass_in_silence() -> None:
 
 @pytest.mark.parametrize("kind", ["Job", "JobSet", "CronJob"])
 def test_who_creates_a_job_reads_what_keeps_an_eviction_from_ending_it(kind: str) -> None:
-    spec = {"completionMode": "Indexed", "template": template({})}
-    spec["template"]["spec"]["restartPolicy"] = "OnFailure"
+    spec = {"completionMode": "Indexed", "parallelism": 4, "template": template({})}
     inner: dict[str, Any] = {"metadata": {"name": "train"}, "spec": spec}
     objects = {
         "Job": inner,
         "CronJob": {"metadata": {"name": "c"}, "spec": {"jobTemplate": inner}},
         "JobSet": {"metadata": {"name": "s"}, "spec": {"replicatedJobs": [{"name": "w", "template": inner}]}},
     }
-    policy, never = asked_of_owner(kind, objects[kind])["warnings"]
-    assert "onPodConditions: [{type: DisruptionTarget}]}]" in policy and "restartPolicy: Never" in never
+    text = " ".join(asked_of_owner(kind, objects[kind])["warnings"])
+    assert "onPodConditions: [{type: DisruptionTarget}]}] and restartPolicy: Never" in text
     assert "warnings" not in asked_of_owner(kind, objects[kind], operation="UPDATE"), "the fields can't be changed"
     assert "warnings" not in asked_of_owner("Deployment", inner)
     del spec["template"]["spec"]["resourceClaims"]
@@ -150,22 +151,33 @@ def test_marks_for_kai_that_would_not_reach_the_scheduler_are_warned_of(kind: st
 FAILS_ON_SIGTERM = {"rules": [{"action": "FailJob", "onExitCodes": {"operator": "NotIn", "values": [42]}}]}
 
 
+def warnings_about(item):
+    review = reviews.body(item, kind={"group": "x", "version": "v1", "kind": item["kind"]})
+    return list(owner_review.decided(review, may_suspend=True)[1].warnings)
+
+
+def gpu_job(fields, **metadata):
+    spec = fields | {"template": operator_manifests.template(8)}
+    return {"kind": "Job", "metadata": {"name": "train", **metadata}, "spec": spec}
+
+
 @pytest.mark.parametrize(
-    ("fields", "remedies"),
+    ("item", "risks"),
     [
-        ({"backoffLimit": 0}, []),
-        ({"parallelism": 2, "completions": 2}, []),
-        ({"parallelism": 2}, ["completions"]),
-        ({"podFailurePolicy": FAILS_ON_SIGTERM}, ["{action:"]),
+        (gpu_job({"backoffLimit": 0}), []),
+        (gpu_job({"parallelism": 2, "completions": 2}), []),
+        (gpu_job({"podFailurePolicy": FAILS_ON_SIGTERM}), [Risk.FAILURE_RULE]),
+        (gpu_job({"parallelism": 2, "activeDeadlineSeconds": 150}), [Risk.WORK_QUEUE, Risk.DEADLINE]),
+        (gpu_job({"activeDeadlineSeconds": 150}, labels={"kueue.x-k8s.io/queue-name": "q"}), []),
+        (operator_manifests.mpi_job("train", 2), []),
+        (operator_manifests.mpi_job("train", 2, runPolicy={"backoffLimit": 0}), [Risk.RUN_POLICY_RETRIES]),
+        (operator_manifests.pytorch_job("train", 2, runPolicy={"activeDeadlineSeconds": 150}), [Risk.DEADLINE]),
     ],
 )
-def test_with_the_permission_to_suspend_only_jobs_that_an_eviction_can_end_are_warned(fields, remedies):
-    container = {"name": "main", "resources": {"limits": {"nvidia.com/gpu": 8}}}
-    job = {"metadata": {"name": "train"}, "spec": fields | {"template": {"spec": {"containers": [container]}}}}
-    review = reviews.body(job, kind={"group": "batch", "version": "v1", "kind": "Job"})
-    answer, _ = owner_review.decided(review, may_suspend=True)
-    lines = json.loads(answer)["response"].get("warnings", ())
-    assert [line.partition(": add ")[2].partition(" ")[0] for line in lines] == remedies, "one line for each"
+def test_only_workloads_that_an_eviction_can_end_are_warned_and_told_that_they_do_not_borrow(item, risks):
+    expected = [risk_messages.describe(f"this {item['kind']}", risk) for risk in risks]
+    assert warnings_about(item) == expected + [risk_messages.WAITS_FOR_QUOTA] * bool(risks)
+    assert warnings_about(operator_manifests.annotated(item, {names.MAY_BORROW: "true"})) == expected
 
 
 @pytest.mark.regression
@@ -181,4 +193,4 @@ def test_a_rule_that_fails_the_job_on_exit_code_1_is_warned_of(order, is_warned,
     spec = {"podFailurePolicy": policy, "template": {"spec": {"containers": [container]}}}
     review = reviews.body({"metadata": {"name": "train"}, "spec": spec}, kind={"group": "batch", "kind": "Job"})
     _, verdict = owner_review.decided(review, may_suspend=may_suspend)
-    assert [text.endswith("before its FailJob rule") for text in verdict.warnings] == [True] * is_warned
+    assert [text.endswith("before its FailJob rule") for text in verdict.warnings] == [True, False] * is_warned

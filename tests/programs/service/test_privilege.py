@@ -46,6 +46,7 @@ FOREIGN = (
     ("RayCluster", "rayclusters", "ray.io", "v1"),
     ("PodGang", "podgangs", "scheduler.grove.io", "v1alpha1"),
     ("RayJob", "rayjobs", "ray.io", "v1"),
+    ("TrainJob", "trainjobs", "trainer.kubeflow.org", "v1alpha1"),
     ("InferencePool", "inferencepools", "inference.networking.k8s.io", "v1"),
     ("SandboxWarmPool", "sandboxwarmpools", "extensions.agents.x-k8s.io", "v1beta1"),
     ("NodeResourceTopology", "noderesourcetopologies", "topology.node.k8s.io", "v1alpha2"),

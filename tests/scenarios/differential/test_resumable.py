@@ -5,10 +5,11 @@ None fails by that, and a new leader changes nothing.
 
 import pytest
 
-from scheduler.controller.lifecycle.detectors import resumable_jobs
 from scheduler.controller.lifecycle.views.eviction import retry_limits
 from scheduler.core.gang.preemption import covered_gangs
 from scheduler.core.model import names
+from scheduler.core.model.eviction_risks import Risk
+from scheduler.inputs.workloads import survival
 from tests.scenarios.differential import cases, sites
 from tests.support import custom_resources, disruption_budgets, operator_manifests, volumes
 from tests.support.permissions import without_suspension  # noqa: F401  a fixture
@@ -206,7 +207,7 @@ class TestBothWays:
 
     @pytest.mark.usefixtures("without_suspension")
     def test_a_job_would_fail_without_the_check_of_its_retries(self, story, monkeypatch):
-        monkeypatch.setattr(resumable_jobs, "_survives", lambda *_: True)
+        monkeypatch.setattr(survival, "find_risk", lambda *_: Risk.NONE)
         monkeypatch.setattr(retry_limits, "against_move", lambda *_: None)  # It protects every job from moves.
         with pytest.raises(AssertionError):
             play(story, retries=0)

@@ -92,6 +92,10 @@
 - apiGroups: [ray.io]
   resources: [rayjobs]
   verbs: [list, watch]
+# One with a deadline may not survive an eviction.
+- apiGroups: [trainer.kubeflow.org]
+  resources: [trainjobs]
+  verbs: [list, watch]
 {{- end }}
 {{- define "muster.operatorStatusRules" -}}
 # A job that reaches its hard time limit is marked as failed.
@@ -146,6 +150,9 @@
   verbs: [get]
 - apiGroups: [scheduling.sigs.k8s.io]
   resources: [podgroups]
+  verbs: [get]
+- apiGroups: [trainer.kubeflow.org]
+  resources: [trainjobs]
   verbs: [get]
 {{- end }}
 {{- define "muster.operatorOwners" -}}

@@ -1,6 +1,4 @@
-"""Reports to the decision machine whether a gang's job would outlive an eviction, and where it could restart."""
-
-from dataclasses import replace
+"""Reports to the decision machine whether a gang would come back after an eviction, and where it could restart."""
 
 from scheduler.controller.lifecycle.actions import Decide, Do, Step, Task
 from scheduler.controller.lifecycle.context import Context
@@ -32,24 +30,21 @@ def is_resumable(ctx: Context, gang: TrackedGang) -> bool:
 
 
 def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    nodes = restarts_on(ctx, gang) if applies_to(ctx, gang) and _survives(ctx, gang) else None
+    nodes = restarts_on(ctx, gang) if applies_to(ctx, gang) and _comes_back(ctx, gang) else None
     if nodes != ctx.machine.gang_history.history_of(gang.key).restarts_on:
         yield Do(Task.SYNC_BUDGETS, gang)  # The next event may evict the gang.
         yield Decide(events.RestartChecked(gang.key, nodes))
 
 
-def _survives(ctx: Context, gang: TrackedGang) -> bool:
-    """Return whether all pods would come back as the same gang, and their job could afford that."""
+def _comes_back(ctx: Context, gang: TrackedGang) -> bool:
+    """Return whether all pods would come back as the same gang. `applies_to` has checked that their job survives."""
     workload = gang.workload
     if not workload.complete or gang.has_old_pods or workload.share or replacements.is_renamed(workload):
         return False
     members = plan_members.evicted_with(ctx.cache, workload)
     if not members or not all(pod.owner.uid for pod in members):
         return False
-    if gang.plan is None and _may_be_protected(ctx, members):
-        return False
-    as_running = [pod if pod.node else replace(pod, node="any") for pod in members]
-    return replacements.can_afford_restart(as_running, ctx.objects)
+    return gang.plan is not None or not _may_be_protected(ctx, members)
 
 
 def _may_be_protected(ctx: Context, members: list[pods.Pod]) -> bool:

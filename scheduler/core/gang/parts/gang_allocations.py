@@ -110,7 +110,7 @@ class PlacedGang:
     @property
     def survives_eviction(self) -> bool:
         """Whether an eviction only delays the gang's work: its pods are recreated, and its job does not fail."""
-        return self.gang.movable and not self.lacks_retries
+        return self.gang.survives_eviction and not self.lacks_retries
 
     @property
     def may_be_moved(self) -> bool:

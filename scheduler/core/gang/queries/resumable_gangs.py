@@ -14,8 +14,8 @@ def is_resumable(state: state_views.StateView, gang: gangs.Gang) -> bool:
 
 
 def is_restartable_job(gang: gangs.Gang) -> bool:
-    """Return whether a gang is an unprotected job whose pods are recreated. The stages of a workload cannot restart singly."""
-    if not (gang.movable and gang.preemptible) or gang.serves or gang.resident:
+    """Return whether a gang is an unprotected job that survives an eviction. The stages of a workload cannot restart singly."""
+    if not (gang.survives_eviction and gang.preemptible) or gang.serves or gang.resident:
         return False
     return not (gang.parents or any(role.followers for role in gang.roles))
 

@@ -192,9 +192,8 @@ def find_grants_to_repair_or_restart(
     answer = pod_fitting.place_missing_pods_with_followers(
         state, free.copy(), asked, kept, evicted_gangs=() if kept else (gang.name,)
     )
-    stays = (
-        gang.waits_in_place or not placed.survives_eviction or gang.name in state.gang_history.violated_budget_counts
-    )
+    can_restart = placed.gang.movable and not placed.lacks_retries
+    stays = gang.waits_in_place or not can_restart or gang.name in state.gang_history.violated_budget_counts
     if isinstance(answer, reasons.Rejection) and kept and not stays:
         bulk.release_all(free, tuple(kept.values()))
         closed = closed.union(*(each.nodes for each in state.reservations if each.purpose is not Purpose.CALENDAR))

@@ -58,10 +58,9 @@ def outranks_for_nominal_quota(gang: gangs.Gang, running: gangs.Gang, first_repl
 def can_be_turned_into_borrower(gang: gangs.Gang) -> bool:
     """Return whether a gang may be turned into a borrower, so that a much larger gang gets the nominal quota.
 
-    It must be preemptible and movable, and neither a service nor guaranteed: a gang that could not restart after
-    being reclaimed may not.
+    It must be preemptible, survive a reclaim, and be neither a service nor guaranteed.
     """
-    return gang.preemptible and gang.movable and not (gang.serves or gang.guaranteed)
+    return gang.preemptible and gang.survives_eviction and not (gang.serves or gang.guaranteed)
 
 
 class QuotaDemand(NamedTuple):

@@ -42,6 +42,7 @@ OPERATORS = (
     "scheduler.inputs.workloads.operators.kubeflow:Kubeflow",
     "scheduler.inputs.workloads.operators.ray:Ray",
     "scheduler.inputs.workloads.operators.ray_jobs:RayJob",
+    "scheduler.inputs.workloads.operators.train_jobs:TrainJob",
 )
 
 
@@ -52,6 +53,8 @@ class Registry:
         self.all = every
         self.gangs = {each.kind: each for each in every if isinstance(each, interfaces.GangOperator)}
         self.workloads = {each.kind: each for each in every if isinstance(each, interfaces.WorkloadOperator)}
+        self.owners: dict[str, interfaces.Operator] = {each.owner_kind: each for each in every if each.owner_kind}
+        self.owners |= self.workloads
         self.serving = [each for each in self.workloads.values() if each.is_service]
         self.schedulers = [each for each in every if isinstance(each, interfaces.BatchScheduler)]
         self.with_cleanups = [

@@ -9,12 +9,14 @@ index then replaces a finished one, so the gang keeps its size until the last in
 
 import bisect
 import itertools
+import math
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
 from scheduler.core.model import names
+from scheduler.core.model.eviction_risks import Risk
 from scheduler.inputs.objects import job_suspensions, kueue, pods
 from scheduler.inputs.workloads import (
     disruptions,
@@ -41,12 +43,13 @@ OWN_SIZES = (names.MIN_MEMBER, names.SEGMENT_SIZE, well_known.KUEUE_SLICE_SIZE, 
 DISRUPTED = "DisruptionTarget"
 """The condition of pods that are evicted."""
 
-IGNORING_RULE = f"{{action: Ignore, onPodConditions: [{{type: {DISRUPTED}}}]}}"
-POLICY = f"podFailurePolicy.rules: [{IGNORING_RULE}]"
-NEVER = "restartPolicy: Never (a podFailurePolicy needs it)"
-COMPLETIONS = "completions (without it, no pod is recreated once another has succeeded)"
+POLICY = f"podFailurePolicy.rules: [{{action: Ignore, onPodConditions: [{{type: {DISRUPTED}}}]}}]"
+DEFAULT_BACKOFF_LIMIT = 6
 PER_INDEX = "backoffLimitPerIndex"
 INDEX_FAILURES = "batch.kubernetes.io/job-index-failure-count"
+
+PREFECT_FLOW_RUN = "prefect.io/flow-run-id"
+"""The label of the Jobs that Prefect's worker submits."""
 
 SIGNALLED = (1, 137, 143)
 """The exit codes of an evicted container: those of SIGKILL and SIGTERM, and that with which torchrun answers SIGTERM."""
@@ -108,7 +111,7 @@ class Job(interfaces.WorkloadOperator):
             suspends=True,
         ),
     )
-    kueue_kinds, reviewed_kinds = (KIND,), (KIND, "CronJob")
+    kueue_kinds = (KIND,)
     is_job = has_uniform_pods = counts_deleted_pods = True
     retry_advice = f"raise its backoffLimit, or recreate it with {POLICY}"
     spec_types = {
@@ -214,8 +217,18 @@ class Job(interfaces.WorkloadOperator):
     ) -> tuple[str, str]:
         return identity.owner, identity.owner
 
-    def fields_needed_to_survive_eviction(self, spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
-        return remedies(spec, may_suspend)
+    def find_eviction_risks(
+        self, item: JsonObject, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> Iterator[Risk]:
+        if is_resubmitted(item):
+            yield Risk.RESUBMITTED
+        elif reasons := predict_failure_reasons(item, members, counted=not objects.may_suspend()):
+            yield risk_of(reasons)
+        if is_work_queue(item.get("spec") or {}):
+            yield Risk.WORK_QUEUE
+
+    def is_evicted_whole(self, item: JsonObject) -> bool:
+        return not independent_pods.runs_in_waves(item.get("spec") or {})
 
     def could_fail_from_eviction(
         self,
@@ -225,7 +238,9 @@ class Job(interfaces.WorkloadOperator):
         spare: int = 0,
     ) -> bool:
         item = self.find_owner_object(identity, objects)
-        return item is None or bool(failure_reasons(item, evicted, spare, not objects.may_suspend()))
+        if item is None or (is_resubmitted(item) and any(pod.phase == "Running" for pod in evicted)):
+            return True
+        return bool(failure_reasons(item, evicted, spare, not objects.may_suspend()))
 
     def replaces_terminating_pod(self, item: JsonObject, pod: pods.Pod) -> bool:
         spec = item.get("spec") or {}
@@ -308,28 +323,56 @@ def cohesion(
     return gang_specs.Cohesion.WITHIN_RETRIES
 
 
-def _ignores_evictions(spec: JsonObject) -> bool:
-    rules = (spec.get("podFailurePolicy") or {}).get("rules") or ()
-    return any(rule.get("action") == "Ignore" and _disrupted(rule) for rule in rules)
+def is_work_queue(spec: JsonObject) -> bool:
+    """Return whether a Job runs several pods, and recreates none of them once one has succeeded."""
+    return independent_pods.runs_in_waves(spec) and spec.get("completions") is None
 
 
-def missing_fields(spec: JsonObject) -> tuple[str, ...]:
-    """Return the fields that a Job spec lacks to keep evictions from using up its backoff limit.
+def is_resubmitted(item: JsonObject) -> bool:
+    """Return whether a Job's program answers SIGTERM by having its work submitted again, as another Job.
 
-    `PER_INDEX` is not among them: with it, Kubernetes may never finish deleting the Job's namespace.
+    Prefect does that if the Job has no retries. The Job must then fail, or the flow would run twice.
     """
-    lacks = []
-    if not _ignores_evictions(spec):
-        lacks.append(POLICY)
-        if ((spec.get("template") or {}).get("spec") or {}).get("restartPolicy") == "OnFailure":
-            lacks.append(NEVER)
-    return tuple(lacks)
+    return PREFECT_FLOW_RUN in gang_specs.labels(item) and (item.get("spec") or {}).get("backoffLimit") == 0
 
 
-def failure_reasons(item: JsonObject, evicted: Sequence[pods.Pod], spare: int = 0, counted: bool = True) -> set[str]:
+def predict_failure_reasons(item: JsonObject, members: Sequence[pods.Pod], counted: bool) -> set[str]:
+    """Return the reasons with which a Job, or a template of one, could fail after an eviction and one later crash."""
+    spec = defaulted(item.get("spec") or {})
+    if spec.get("backoffLimit") is None and spec.get(PER_INDEX) is None:
+        spec = {**spec, "backoffLimit": DEFAULT_BACKOFF_LIMIT}
+    size = min((each for each in (spec["parallelism"], spec["completions"]) if isinstance(each, int)), default=1)
+    crashed = 1 if independent_pods.runs_in_waves(spec) else size  # One rank's crash fails all the others.
+    worst = max((pod.annotations for pod in members if counted), key=_index_failures, default={})
+    evicted = pods.Pod("", "", "", "", {}, worst, node="any")
+    return failure_reasons({**item, "spec": spec}, [evicted], 1, counted, others=max(0, size + crashed - 2))
+
+
+def predict_crash_reasons(item: JsonObject) -> set[str]:
+    """Return the reasons with which a Job could fail if its pods crash again and again, because their peers are gone."""
+    spec = item.get("spec") or {}
+    rules = [rule for rule in (spec.get("podFailurePolicy") or {}).get("rules") or () if not _disrupted(rule)]
+    without_retries = {"podFailurePolicy": {"rules": rules}, PER_INDEX if PER_INDEX in spec else "backoffLimit": 0}
+    return predict_failure_reasons({"spec": {**spec, **without_retries}}, (), counted=True)
+
+
+def risk_of(reasons: set[str]) -> Risk:
+    """Return the risk of a Job that could fail with these reasons."""
+    return Risk.FAILURE_RULE if "PodFailurePolicy" in reasons else Risk.JOB_RETRIES
+
+
+def _index_failures(annotations: Mapping[str, str]) -> float:
+    count = annotations.get(INDEX_FAILURES, "0")[:10]
+    return int(count) if count.isdecimal() else math.inf
+
+
+def failure_reasons(
+    item: JsonObject, evicted: Sequence[pods.Pod], spare: int = 0, counted: bool = True, others: int = 0
+) -> set[str]:
     """Return the reasons with which a Job could fail if these pods were evicted and it had `spare` fewer retries.
 
-    A rule with the action ``FailJob`` also applies to pods that are not `counted`.
+    A rule with the action ``FailJob`` also applies to pods that are not `counted`. `others` is a number of further
+    failed pods, which count only against the limit of the whole Job.
     """
     spec, status = item.get("spec") or {}, item.get("status") or {}
     # The status counts a deleted pod before the controller removes its finalizer.
@@ -343,23 +386,12 @@ def failure_reasons(item: JsonObject, evicted: Sequence[pods.Pod], spare: int = 
     if "Count" in actions:
         per_index, limit = spec.get(PER_INDEX), spec.get("backoffLimit")
         if per_index is not None:
-            counts = (pod.annotations.get(INDEX_FAILURES, "0")[:10] for pod in failing)
-            fails_index |= any(not count.isdecimal() or int(count) + spare >= per_index for count in counts)
+            fails_index |= any(_index_failures(pod.annotations) + spare >= per_index for pod in failing)
         uncounted = (status.get("uncountedTerminatedPods") or {}).get("failed") or ()
         failed = (status.get("failed") or 0) + len({pod.uid for pod in failing}.union(uncounted))
-        if limit is not None and failed + spare > limit:
+        if limit is not None and failed + others + spare > limit:
             reasons.add("BackoffLimitExceeded")
     return reasons | {"FailedIndexes", "MaxFailedIndexesExceeded"} if fails_index else reasons
-
-
-def remedies(spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
-    """Return the fields without which Muster's evictions can end a Job. Each must fit into one line of a warning."""
-    if "FailJob" in _actions(spec, SIGNALLED):
-        lacks: tuple[str, ...] = (f"{IGNORING_RULE} before its FailJob rule",)
-    else:
-        lacks = () if may_suspend else missing_fields(spec)
-    is_work_queue = defaulted(spec)["completions"] is None and spec.get("parallelism") not in (0, 1)
-    return *lacks, *((COMPLETIONS,) if is_work_queue else ())
 
 
 def _actions(spec: JsonObject, exit_codes: Iterable[int]) -> set[str]:

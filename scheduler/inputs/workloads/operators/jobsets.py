@@ -9,6 +9,7 @@ the Job index.
 Stages that do not wait for each other to complete run at the same time, and share a plan (see `concurrent_stages`).
 """
 
+import itertools
 from collections import Counter
 from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -16,6 +17,7 @@ from dataclasses import dataclass, replace
 from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import annotations, gangs
+from scheduler.core.model.eviction_risks import Risk
 from scheduler.inputs.objects import job_suspensions, kueue, pods
 from scheduler.inputs.workloads import (
     concurrent_stages,
@@ -78,12 +80,12 @@ class JobSet(interfaces.WorkloadOperator):
     )
     kueue_kinds = (KIND, "TrainJob")  # a TrainJob creates a JobSet with the same name and suspension state
     is_job = starts_roles_whole = has_role_minimums = recreates_controllers = True
-    grouping_keys, reviewed_kinds = (NAME,), (KIND,)
+    grouping_keys = (NAME,)
     exclusive_labels = {JOB_KEY: (EXCLUSIVE, KIND, jobs.KIND)}
     failure_events = "FailedCreate or JobCreationFailed"
     spec_types = {
-        "JobSetSpec": "coordinator failurePolicy managedBy network replicatedJobs:ReplicatedJob startupPolicy successPolicy "
-        "suspend ttlSecondsAfterFinished volumeClaimPolicies",
+        "JobSetSpec": "activeDeadlineSeconds coordinator failurePolicy managedBy network replicatedJobs:ReplicatedJob "
+        "startupPolicy successPolicy suspend ttlSecondsAfterFinished volumeClaimPolicies",
         "ReplicatedJob": "dependsOn groupName name replicas template:Job",
     }
 
@@ -154,8 +156,29 @@ class JobSet(interfaces.WorkloadOperator):
     ) -> tuple[str, str]:
         return identity.owner, f"{identity.owner}-{part.role}-0" if part.slice_size == part.full else ""
 
-    def fields_needed_to_survive_eviction(self, spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
-        return jobs.remedies(spec, may_suspend)
+    def find_eviction_risks(
+        self, item: JsonObject, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> Iterator[Risk]:
+        is_counted, can_crash = not objects.may_suspend(), _has_concurrent_stages(item)
+        for role in _evictable_jobs(item):
+            spec = _indexed_by_default(role)
+            if jobs.is_work_queue(spec):
+                yield Risk.WORK_QUEUE
+            job = {"spec": spec, "status": _status_with_most_failures(item, role, objects) if is_counted else {}}
+            if not _restarts_after(item, role, reasons := jobs.predict_failure_reasons(job, members, is_counted)):
+                yield jobs.risk_of(reasons)
+            elif can_crash and not _restarts_after(item, role, jobs.predict_crash_reasons(job)):
+                yield Risk.STAGES
+
+    def has_deadline(self, item: JsonObject) -> bool:
+        of_jobs = (_job_spec(role).get("activeDeadlineSeconds") for role in _evictable_jobs(item))
+        return super().has_deadline(item) or any(of_jobs)
+
+    def is_evicted_whole(self, item: JsonObject) -> bool:
+        roles = _replicated_jobs(item)
+        is_exclusive = any(EXCLUSIVE in gang_specs.annotations(each) for each in (item, *map(_job_template, roles)))
+        in_waves = any(independent_pods.runs_in_waves(_indexed_by_default(role)) for role in roles)
+        return not (is_exclusive or in_waves or _has_concurrent_stages(item))
 
     def restarts_failed_job(
         self,
@@ -164,18 +187,10 @@ class JobSet(interfaces.WorkloadOperator):
         evicted: Sequence[pods.Pod] = (),
         spare: int = 0,
     ) -> bool:
-        item = self.object_with_gang_settings(identity, objects)
-        spec, status = item.get("spec") or {}, item.get("status") or {}
-        policy = spec.get("failurePolicy") or {}
         job = objects.get(jobs.KIND, identity.namespace, evicted[0].owner.name) if evicted else None
         role = evicted[0].labels.get(REPLICATED_JOB, "") if evicted else ""
         reasons = jobs.failure_reasons(job or {}, evicted, spare, not objects.may_suspend()) or {""}
-        actions = {action for reason in reasons for action in _failure_actions(policy, role, reason)}
-        by_job = (each.get("jobRestartsCountTowardsMax") or () for each in status.get("replicatedJobsStatus") or ())
-        used = status.get("restartsCountTowardsMax", 0) + sum(count for counts in by_job for count in counts)
-        every_job = sum(each.get("replicas", 1) for each in spec.get("replicatedJobs") or ())
-        costs, left = {"RestartJobSet": 1, "RestartJob": every_job}, policy.get("maxRestarts", 0) - used - spare
-        return "FailJobSet" not in actions and all(costs[action] <= left for action in actions & costs.keys())
+        return _is_certain_to_restart(self.object_with_gang_settings(identity, objects), role, reasons, spare)
 
     def should_gate_pod_without_claims(
         self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: gang_specs.Objects
@@ -248,6 +263,65 @@ class JobSet(interfaces.WorkloadOperator):
         failed = failed_leaders(item, objects.members(first), follower) if item and first != stage else []
         rule = "JobSet 0.12 refuses new pods of a Job that has two leaders"
         return f"; if no pod is created, delete the failed leader {failed[0].name}: {rule}" if failed else ""
+
+
+def _is_certain_to_restart(item: JsonObject, role: str, reasons: set[str], spare: int) -> bool:
+    """Return whether a JobSet restarts, with `spare` restarts left, if a Job of `role` fails for one of the `reasons`."""
+    status, policy = item.get("status") or {}, (item.get("spec") or {}).get("failurePolicy") or {}
+    actions = {action for reason in reasons for action in _failure_actions(policy, role, reason)}
+    by_job = (each.get("jobRestartsCountTowardsMax") or () for each in status.get("replicatedJobsStatus") or ())
+    used = status.get("restartsCountTowardsMax", 0) + sum(count for counts in by_job for count in counts)
+    every_job = sum(each.get("replicas", 1) for each in _replicated_jobs(item))
+    costs, left = {"RestartJobSet": 1, "RestartJob": every_job}, policy.get("maxRestarts", 0) - used - spare
+    return "FailJobSet" not in actions and all(costs[action] <= left for action in actions & costs.keys())
+
+
+def _restarts_after(item: JsonObject, role: JsonObject, reasons: set[str]) -> bool:
+    return not reasons or _is_certain_to_restart(item, role.get("name", ""), reasons, spare=1)
+
+
+def _status_with_most_failures(item: JsonObject, role: JsonObject, objects: gang_specs.Objects) -> JsonObject:
+    namespace, prefix = item["metadata"].get("namespace", ""), f"{item['metadata'].get('name')}-{role.get('name')}"
+    made = (objects.get(jobs.KIND, namespace, f"{prefix}-{index}") for index in range(role.get("replicas", 1)))
+    statuses = (job.get("status") or {} for job in itertools.takewhile(bool, made) if job)
+    return max(statuses, key=lambda status: status.get("failed") or 0, default={})
+
+
+def _has_concurrent_stages(item: JsonObject) -> bool:
+    """Return whether pods with devices start while others with devices run. Each stage is evicted separately."""
+    beside: dict[str, bool] = {}
+    previous: list[JsonObject] = []
+    for role in _replicated_jobs(item):  # each depends only on earlier ones
+        awaited = previous if _is_in_order(item["spec"]) else role.get("dependsOn") or ()
+        follows = any(on.get("status") != "Complete" and beside.get(on.get("name", "")) for on in awaited)
+        if follows and _has_devices(role):
+            return True
+        beside[role.get("name", "")], previous = follows or _has_devices(role), [role]
+    return False
+
+
+def _replicated_jobs(item: JsonObject) -> Sequence[JsonObject]:
+    return (item.get("spec") or {}).get("replicatedJobs") or ()
+
+
+def _evictable_jobs(item: JsonObject) -> list[JsonObject]:
+    """Return the replicated jobs, except those without devices that complete before others start, like a download."""
+    roles = _replicated_jobs(item)
+    earlier = {on.get("name") for role in roles for on in role.get("dependsOn") or () if on.get("status") == "Complete"}
+    return [role for role in roles if role.get("name") not in earlier or _has_devices(role)]
+
+
+def _has_devices(replicated: JsonObject) -> bool:
+    return gang_specs.has_devices(_job_spec(replicated).get("template") or {})
+
+
+def _job_template(replicated: JsonObject) -> JsonObject:
+    return replicated.get("template") or {}
+
+
+def _indexed_by_default(replicated: JsonObject) -> JsonObject:
+    """Return the spec of a replicated job's Jobs. They are Indexed, so a missing `completions` is no work queue."""
+    return {"completionMode": "Indexed", **_job_spec(replicated)}
 
 
 def _cohesion(item: JsonObject, objects: gang_specs.Objects) -> gang_specs.Cohesion:
@@ -454,8 +528,7 @@ def _part(
         segment=_own_level(spec, where, empty.full),
         slice_size=empty.full,
     )
-    # JobSet makes its Jobs Indexed by default, so a missing `completions` does not mean a work queue.
-    template = {**(job.get("template") or {}), "spec": {"completionMode": "Indexed", **spec}}
+    template = {**_job_template(job), "spec": _indexed_by_default(job)}
     if independent_pods.start_alone(template, gang_specs.annotations(item)) and not _exclusive(item, job, where):
         part = replace(part, least=min(1, len(slots)))
     elif replicas == 1 and (least := jobs.elastic_minimum(template, gang_specs.annotations(item))):

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.core.model.eviction_risks import Risk
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import custom_workloads, gang_specs, interfaces, observed_gangs, watched_kinds
 from scheduler.inputs.workloads.groups import group_labels
@@ -35,6 +36,10 @@ class Kubeflow(interfaces.Operator):
     }
 
 
+def run_policy(item: JsonObject) -> JsonObject:
+    return (item.get("spec") or {}).get("runPolicy") or {}
+
+
 def spec_types(kind: str, replica_specs: str, others: str) -> Mapping[str, str]:
     """Build the `WorkloadOperator.spec_types` schema of a Kubeflow job kind. `others` lists its extra spec fields."""
     return {
@@ -52,6 +57,9 @@ class TrainingJob(custom_workloads.CustomWorkload):
 
     restart_policy = "Never"
     """The default ``restartPolicy`` of a replica type."""
+
+    surviving_policies: tuple[str, ...] = ("OnFailure", "Always", "ExitCode")
+    """The restart policies with which the operator replaces a pod that has failed, as an evicted pod does."""
 
     grouping_keys = (JOB_NAME,)
     retry_advice = "recreate it with restartPolicy: OnFailure, and without runPolicy.backoffLimit: 0"
@@ -75,13 +83,23 @@ class TrainingJob(custom_workloads.CustomWorkload):
         least = gang_specs.amount(policy.get("minAvailable"), 0, where, "spec.runPolicy.schedulingPolicy.minAvailable")
         return least - others if 0 < least < workers else workers
 
-    def survives_eviction(self, item: JsonObject) -> bool:
+    def recreates_pods(self, item: JsonObject) -> bool:
         """Return whether no replica type has ``restartPolicy: Never``. The operator treats an evicted pod as failed."""
-        policies = (each.get("restartPolicy") or self.restart_policy for each in self._replica_types(item).values())
-        return "Never" not in policies
+        return "Never" not in self._restart_policies(item).values()
 
-    def has_fixed_deadline(self, item: JsonObject) -> bool:
-        return bool(((item.get("spec") or {}).get("runPolicy") or {}).get("activeDeadlineSeconds"))
+    def find_eviction_risks(
+        self, item: JsonObject, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> Iterator[Risk]:
+        if any(policy not in self.surviving_policies for policy in self._restart_policies(item).values()):
+            yield Risk.RESTART_POLICY
+        if run_policy(item).get("backoffLimit") == 0:
+            yield Risk.RUN_POLICY_RETRIES
+
+    def has_deadline(self, item: JsonObject) -> bool:
+        return bool(run_policy(item).get("activeDeadlineSeconds"))
+
+    def is_evicted_whole(self, item: JsonObject) -> bool:
+        return True
 
     def could_fail_from_eviction(
         self,
@@ -92,15 +110,15 @@ class TrainingJob(custom_workloads.CustomWorkload):
     ) -> bool:
         """Return whether a bound pod may not fail. The operator keeps no count of the pods that it has recreated."""
         item = self.object_with_gang_settings(identity, objects)
-        types, limit = self._replica_types(item), ((item.get("spec") or {}).get("runPolicy") or {}).get("backoffLimit")
-        roles = {self.role_of(pod) for pod in evicted if pod.node} & types.keys()
-        return any(limit == 0 or (types[role].get("restartPolicy") or self.restart_policy) == "Never" for role in roles)
+        policies, limit = self._restart_policies(item), run_policy(item).get("backoffLimit")
+        roles = {self.role_of(pod) for pod in evicted if pod.node} & policies.keys()
+        return any(limit == 0 or policies[role] not in self.surviving_policies for role in roles)
 
     def build_gang_specs(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
     ) -> tuple[gang_specs.GangSpec, ...]:
         [whole] = super().build_gang_specs(identity, members, objects)
-        return (replace(whole, movable=self.survives_eviction(whole.item)),)
+        return (replace(whole, movable=self.recreates_pods(whole.item)),)
 
     def templates(self, item: JsonObject) -> Iterator[JsonObject]:
         return (replicas.get("template") or {} for replicas in self._replica_types(item).values())
@@ -110,6 +128,11 @@ class TrainingJob(custom_workloads.CustomWorkload):
         written = (item.get("spec") or {}).get(self.replica_specs) or {}
         ordered = sorted(written, key=lambda name: (not group_labels.LEADING.search(name.lower()), name.lower()))
         return {name.lower(): written[name] or {} for name in ordered}
+
+    def _restart_policies(self, item: JsonObject) -> dict[str, str]:
+        return {
+            role: each.get("restartPolicy") or self.restart_policy for role, each in self._replica_types(item).items()
+        }
 
     def parts(self, item: JsonObject, where: str, members: Sequence[pods.Pod]) -> Iterator[gang_specs.RoleSpec]:
         by_role = defaultdict(list)
@@ -125,11 +148,7 @@ class TrainingJob(custom_workloads.CustomWorkload):
             yield replace(part, least=least) if part.role == WORKER and least < len(part.slots) else part
 
     def is_owner_suspended(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
-        return bool(
-            ((self.object_with_gang_settings(identity, objects).get("spec") or {}).get("runPolicy") or {}).get(
-                "suspend"
-            )
-        )
+        return bool(run_policy(self.object_with_gang_settings(identity, objects)).get("suspend"))
 
     def describe_owner_completion(
         self, identity: observed_gangs.Identity, item: JsonObject, objects: gang_specs.Objects

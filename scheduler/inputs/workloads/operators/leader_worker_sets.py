@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import annotations, gangs, names, reasons
+from scheduler.core.model.eviction_risks import Risk
 from scheduler.inputs.objects import pod_spreading, pods, service_specs
 from scheduler.inputs.workloads import (
     gang_names,
@@ -106,6 +107,13 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
         """
         group = pod.labels.get(GROUP_INDEX) or pod.name.removeprefix(f"{owner}-")
         return replica(pod.namespace, owner, group) if _INDEX.fullmatch(group) or _is_hashed(pod) else None
+
+    def find_eviction_risks(
+        self, item: JsonObject, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> Iterator[Risk]:
+        """A set runs until it is deleted, so evictions would sooner or later use up any number of restarts."""
+        if ((item.get("spec") or {}).get("leaderWorkerTemplate") or {}).get("maxGroupRestarts") is not None:
+            yield Risk.GROUP_RESTARTS
 
     def read_service_spec(self, item: JsonObject) -> service_specs.ServiceSpec:
         group = (item.get("spec") or {}).get("leaderWorkerTemplate") or {}

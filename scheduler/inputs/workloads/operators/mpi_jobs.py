@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.core.model.eviction_risks import Risk
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import custom_workloads, gang_specs, interfaces, observed_gangs
 from scheduler.inputs.workloads.operators import jobs, kubeflow
@@ -99,7 +100,19 @@ class MPIJob(kubeflow.TrainingJob):
         launchers = [pod for pod in evicted if self.role_of(pod) == LAUNCHER]  # only in v1 is it not a Job's pod
         return super().could_fail_from_eviction(identity, launchers, objects, spare)
 
-    def survives_eviction(self, item: JsonObject) -> bool:
+    def find_eviction_risks(
+        self, item: JsonObject, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> Iterator[Risk]:
+        """Count an eviction as a retry, because the launcher crashes if a worker ends before it does."""
+        if item.get("apiVersion") == f"{kubeflow.GROUP}/v1":  # The training operator fails the job with any pod.
+            yield Risk.NOT_RECREATED
+            return
+        limit = kubeflow.run_policy(item).get("backoffLimit")
+        failed = (((item.get("status") or {}).get("replicaStatuses") or {}).get("Launcher") or {}).get("failed") or 0
+        if (jobs.DEFAULT_BACKOFF_LIMIT if limit is None else limit) - failed < 2:
+            yield Risk.RUN_POLICY_RETRIES
+
+    def recreates_pods(self, item: JsonObject) -> bool:
         """Always return True, because the MPI operator recreates deleted workers regardless of their restart policy."""
         return True
 

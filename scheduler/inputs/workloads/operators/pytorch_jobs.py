@@ -17,6 +17,7 @@ class PyTorchJob(kubeflow.TrainingJob):
     kind, prefix, replica_specs = "PyTorchJob", "pytorchjob", "pytorchReplicaSpecs"
     watches = (custom_workloads.watch(kubeflow.GROUP, kind, "v1", failure=kubeflow.FAILURE),)
     restart_policy = "OnFailure"
+    surviving_policies = ("OnFailure", "Always")  # torchrun answers SIGTERM with 1, which ExitCode takes as final
     first_pod_leads = True
     spec_types = kubeflow.spec_types(kind, replica_specs, "elasticPolicy nprocPerNode")
 
@@ -59,6 +60,8 @@ class XGBoostJob(kubeflow.TrainingJob):
     """The operator that treats a Kubeflow XGBoostJob as a gang."""
 
     kind, prefix, replica_specs = "XGBoostJob", "xgboostjob", "xgbReplicaSpecs"
+    surviving_policies = ("ExitCode",)
+    retry_advice = "recreate it with restartPolicy: ExitCode, and without runPolicy.backoffLimit: 0"
     watches = (custom_workloads.watch(kubeflow.GROUP, kind, "v1", failure=kubeflow.FAILURE),)
 
 

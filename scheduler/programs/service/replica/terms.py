@@ -240,6 +240,7 @@ class Term:
                 record=recorder.record,
                 max_grace_s=self.config.max_grace_s,
                 may_suspend=self.cache.gangs.objects.may_suspend,
+                must_fail_its_job=functools.partial(job_suspender.must_fail_its_job, self.cache),
                 delay_replacements=functools.partial(replacement_delays.begin, writer.fenced, self.cache),
             ),
             lambda uid, answer: planner.answer(uid, answer),

@@ -21,6 +21,7 @@ from scheduler.core.gang.queries import gang_times, queue_order
 from scheduler.core.gang.reservations import reserved_nodes
 from scheduler.core.gang.strategies import victims
 from scheduler.core.model import gangs, requests
+from scheduler.core.model.eviction_risks import Risk
 from scheduler.core.placement.evictions import pod_counts, victim_search
 from scheduler.core.placement.score import known_costs
 from scheduler.core.snapshot import snapshots
@@ -62,7 +63,8 @@ class Varied(clusters.Cluster):
         settings = [{"notice_s": 120.0}] * 3 + [
             {"preemptible": False},
             {"guaranteed": True},
-            *[{"movable": False, "avoids_borrowing": True}] * 2,
+            {"movable": False, "avoids_borrowing": True},
+            {"eviction_risk": Risk.DEADLINE, "avoids_borrowing": True},
             {"time_limit_s": 50_000.0, "soft_limit_s": 1800.0},
         ]
         return replace(super().draw(tenant), **self.dice.choice([*settings, *[{}] * 6]))
