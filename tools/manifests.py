@@ -48,12 +48,11 @@ MANIFESTS: dict[str, tuple[str, dict[str, Any]]] = {
     **{
         f"scheduler/{name}.yaml": (f"scheduler/{name}.yaml", WITH_FILES)
         for name in (
-            *("crd", "document-crds", "rbac", "readers", "service", "disruption", "network"),
+            *("crd", "document-crds", "rbac", "readers", "deployment", "service", "disruption", "network", "decisions"),
             *("webhook", "certificates", "ownership", "kueue", "suspension", "planned-rank", "driver-upgrades"),
         )
     },
-    # These manifests have no observer.
-    "scheduler/deployment.yaml": ("scheduler/deployment.yaml", WITH_FILES | {"record": {"enabled": False}}),
+    "scheduler/observer.yaml": ("observer/*.yaml", WITH_FILES),
     "scheduler/extended-resources.yaml": (
         "scheduler/extended-resources.yaml",
         {"extendedResources": {"nvidia.com/gpu": "gpu.muster.dev"}},

@@ -16,8 +16,8 @@ record:
   # Whether the observer also runs with `mode: schedule`.
   enabled: true
   # `true`, `false` or `auto`. `auto` uses a PersistentVolumeClaim unless Helm finds that the cluster has no storage
-  # class for it. `helm template` and Argo CD cannot look, so they always create the claim. `false` uses an emptyDir,
-  # which is lost with the pod.
+  # class for it. `helm template` and Argo CD cannot look, so they always create the claim. Without a claim, the record
+  # is in an emptyDir, and the observer keeps a backup of its newest part in the ConfigMap `muster-record-backup`.
   persistent: auto
   # The storage class of the PersistentVolumeClaim. Empty means the cluster's default.
   storageClass: ""

@@ -23,7 +23,8 @@ spec:
     spec:
       serviceAccountName: muster-scheduler
       priorityClassName: system-cluster-critical
-      terminationGracePeriodSeconds: 30
+      # A pod gives up its Lease at once. It may then wait 150 s for an observer that restarts too, to send its last decisions.
+      terminationGracePeriodSeconds: 180
       tolerations:
         - effect: NoSchedule
           key: node-role.kubernetes.io/control-plane
@@ -67,6 +68,7 @@ spec:
             - --audit-folder=/var/lib/muster/decisions
             # Three quarters of the volume: what exceeds its limit is evicted with the pod.
             - --audit-mib=6144
+            - --audit-to-observer
             # The weight in kube-scheduler.yaml.
             - --extender-weight=13
           env:

@@ -18,3 +18,6 @@ resources:
   - service.yaml
   - disruption.yaml
   - network.yaml
+  # These two keep the decision log and the record of jobs, on a volume of the default storage class.
+  - observer.yaml
+  - decisions.yaml

@@ -34,7 +34,16 @@ DRIVER = sites.ROOT / "deploy/driver"
 CHART = sites.ROOT / "deploy/chart"
 VOLUME = "/var/lib/muster"
 
-OF_THE_POD = ("--namespace", "--identity", "--port", "--webhook-port", "--tls-", "--client-ca", "--audit-folder")
+OF_THE_POD = (
+    "--namespace",
+    "--identity",
+    "--port",
+    "--webhook-port",
+    "--tls-",
+    "--client-ca",
+    "--audit-folder",
+    "--audit-to-",
+)
 """The Deployment's flags that a process outside a pod needs with other values, or not at all."""
 
 

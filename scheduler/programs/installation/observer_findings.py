@@ -20,7 +20,7 @@ NAME = "muster-observer"
 
 SCHEDULER = "muster-scheduler"
 
-BESIDE_SCHEDULER = "--beside-scheduler"
+BESIDE_SCHEDULER, BACKUP = "--beside-scheduler", "--backup-config-map"
 
 RECORD_PORT, RECORD_PATH = 9445, "/record"
 DECISIONS_PATH = "/decisions"
@@ -117,7 +117,14 @@ def _volume(pod: JsonObject) -> findings.Finding:
     if claim := next((volume.get("persistentVolumeClaim") for volume in volumes), None):
         return findings.Finding("record", "ok", f"in the PersistentVolumeClaim {claim['claimName']}")
     remedy = "set record.storageClass or record.existingClaim, or keep a copy: kubectl muster report --save FOLDER"
-    return findings.Finding("record", "warn", "in an emptyDir, which is lost with the pod", remedy)
+    arguments = (each for container in pod["spec"].get("containers") or () for each in container.get("args") or ())
+    if not any(each.startswith(BACKUP) for each in arguments):
+        return findings.Finding("record", "warn", "in an emptyDir, which is lost with the pod", remedy)
+    where = "in an emptyDir, with a backup in a ConfigMap"
+    if not _is_beside_scheduler(pod):
+        return findings.Finding("record", "ok", where)
+    remedy = "set record.storageClass or record.existingClaim"
+    return findings.Finding("record", "warn", f"{where}; the decision log is lost with the pod", remedy)
 
 
 async def _leftovers(api: client.Client) -> AsyncIterator[str]:

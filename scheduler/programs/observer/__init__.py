@@ -1,1 +1,1 @@
-"""Observe mode: records the GPU jobs and nodes of a cluster, and writes nothing to its API server."""
+"""Observe mode: records the GPU jobs and nodes of a cluster, and changes nothing but its own backup."""

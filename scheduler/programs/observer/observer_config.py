@@ -25,6 +25,13 @@ class Config(pydantic.BaseModel):
             "recorded time is dropped."
         ),
     )
+    backup_config_map: Annotated[str, pydantic.Field(pattern=r"^([a-z0-9-]+/[a-z0-9.-]+)?$")] = pydantic.Field(
+        "",
+        description=(
+            "NAMESPACE/NAME of an existing ConfigMap in which the observer keeps a backup of the newest part of the "
+            "record. If --folder has no record, the observer continues from the backup."
+        ),
+    )
     decisions_mib: Annotated[int, pydantic.Field(ge=1, le=1 << 30)] = pydantic.Field(
         512,
         description=(

@@ -5,10 +5,8 @@ TokenReview), so they are served on the loopback address only: the API server au
 """
 
 import asyncio
-import io
 import itertools
 import time
-import zipfile
 from pathlib import Path
 
 import structlog
@@ -23,7 +21,7 @@ from scheduler.common.http import listeners
 from scheduler.core.model import plugin_resources
 from scheduler.inputs.cluster import fleet
 from scheduler.programs.installation import observer_findings
-from scheduler.programs.observer import decision_routes, permissions, record_folder, recorder, records
+from scheduler.programs.observer import decision_routes, permissions, record_backups, record_folder, recorder, records
 from scheduler.programs.observer.observer_config import Config
 from scheduler.record import log_copies
 
@@ -32,6 +30,9 @@ DECISIONS = "decisions"
 
 UPDATE_S = 1.0
 UPDATES_PER_COMMIT = 10
+
+UPDATES_PER_BACKUP = 30 * UPDATES_PER_COMMIT
+"""Five minutes, for which etcd keeps every version of the backup."""
 
 log = structlog.get_logger()
 
@@ -48,6 +49,7 @@ class Observer:
         self._store = self._recorder.cache.store
         self._readers: asyncio.Queue[asyncio.Future[records.Files]] = asyncio.Queue()
         self._recording = False
+        self._backup = record_backups.Backup(api, config.backup_config_map) if config.backup_config_map else None
 
     async def run(self) -> None:
         """Record and serve until cancelled."""
@@ -86,10 +88,14 @@ class Observer:
                 if not (reader := self._readers.get_nowait()).done():
                     reader.set_result(self._recorder.record.export())
             try:
+                if self._backup and turn and turn % UPDATES_PER_BACKUP == 0:
+                    await self._backup.save(self._recorder.record)
                 await asyncio.sleep(UPDATE_S)
             except asyncio.CancelledError:
                 self._update()
                 self._recorder.commit()
+                if self._backup:
+                    await self._backup.save(self._recorder.record)
                 raise
 
     def _update(self) -> None:
@@ -105,15 +111,7 @@ class Observer:
             return PlainTextResponse("the observer is still listing the cluster; try again in a minute", 503)
         reader: asyncio.Future[records.Files] = asyncio.get_running_loop().create_future()
         self._readers.put_nowait(reader)
-        return Response(await asyncio.to_thread(_zipped, await reader), media_type="application/zip")
-
-
-def _zipped(record: records.Files) -> bytes:
-    data = io.BytesIO()
-    with zipfile.ZipFile(data, "w", zipfile.ZIP_DEFLATED, compresslevel=1) as archive:
-        for name, content in record.items():
-            archive.writestr(name, content)
-    return data.getvalue()
+        return Response(await asyncio.to_thread(record_backups.zipped, await reader), media_type="application/zip")
 
 
 async def main(config: Config) -> None:
@@ -122,9 +120,11 @@ async def main(config: Config) -> None:
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     log.info("locking the record", folder=config.folder)  # a terminating pod may still hold the lock
     with files.locked(folder / ".lock"):
-        record = record_folder.RecordFolder(folder, config.record_mib << 20)
         kubeconfig = Path(config.kubeconfig) if config.kubeconfig else None
         async with await client.Client.connect(kubeconfig, user_agent="muster-observer") as api:
+            if config.backup_config_map:
+                await record_backups.Backup(api, config.backup_config_map).restore(folder)
+            record = record_folder.RecordFolder(folder, config.record_mib << 20)
             await tasks.run_until_stopped(Observer(config, api, record).run())
 
 

@@ -1,5 +1,6 @@
 """Crash-safe storage of the observer's record. After a kill, it reopens at the last or the in-progress commit."""
 
+import copy
 import os
 from collections.abc import Sequence
 from pathlib import Path
@@ -95,8 +96,25 @@ class RecordFolder:
         setup = {} if state.settings is None else self.setup
         return {records.TRACE: trace, records.FLEET: self._fleet(), records.STATE: msgspec.json.encode(state), **setup}
 
-    def _fleet(self) -> bytes:
-        return records.dump([item for _, items in sorted(self.nodes.items()) for item in items])
+    def newest(self, trace_bytes: int) -> records.Files:
+        """Return the stored files, without the time before the last `trace_bytes` of the trace. Call this after `commit`."""
+        state, skipped = copy.deepcopy(self.state), max(0, self._trace.stat().st_size - trace_bytes)
+        with self._trace.open("rb") as file:
+            file.seek(skipped)
+            lines = file.readlines()[1:]  # without the header, or the rest of a row
+        if skipped:
+            lines = lines or self._trace.read_bytes().splitlines(keepends=True)[1:][-1:]
+            # Skipped jobs may have ended in the same second as the first one here.
+            began_s = min(int(records.cells(lines[0])[END]) + 1, state.observed[-1][1])
+            _forget_before(state, began_s)
+            lines = _rows_since(lines, began_s)
+        trace, fleet = b"".join((records.HEADER, *lines)), self._fleet(state)
+        return {records.TRACE: trace, records.FLEET: fleet, records.STATE: msgspec.json.encode(state), **self.setup}
+
+    def _fleet(self, state: records.State | None = None) -> bytes:
+        """Return the dump of all nodes, or of those that `state` has."""
+        names = self.nodes.keys() & state.nodes.keys() if state else self.nodes
+        return records.dump([item for name in sorted(names) for item in self.nodes[name]])
 
     def _write_state(self) -> None:
         files.replace(self._folder / records.STATE, msgspec.json.encode(self.state))
@@ -117,14 +135,23 @@ class RecordFolder:
         """
         state = self.state
         began_s = (3 * state.observed[0][0] + state.observed[-1][1]) // 4
-        state.observed = [(max(start, began_s), end) for start, end in state.observed if end >= began_s]
-        state.nodes = {name: each for name, each in state.nodes.items() if not 0 < each.gone_s < began_s}
-        for history in state.nodes.values():
-            history.in_service = [(start, end) for start, end in history.in_service if not 0 < end < began_s]
-        state.changes = [change for change in state.changes if change.time_s > began_s]
-        state.trimmed = True
+        _forget_before(state, began_s)
         self._write_state()
         self.nodes = {name: items for name, items in self.nodes.items() if name in state.nodes}
         lines = self._trace.read_bytes().splitlines(keepends=True)[1:]
-        recent = [line for line in lines[:-1] if int(records.cells(line)[END]) >= began_s]
-        files.replace(self._trace, b"".join((records.HEADER, *recent, *lines[-1:])))  # the state names the last row
+        files.replace(self._trace, b"".join((records.HEADER, *_rows_since(lines, began_s))))
+
+
+def _forget_before(state: records.State, began_s: int) -> None:
+    """Let the recorded period begin at `began_s`."""
+    state.observed = [(max(start, began_s), end) for start, end in state.observed if end >= began_s]
+    state.nodes = {name: each for name, each in state.nodes.items() if not 0 < each.gone_s < began_s}
+    for history in state.nodes.values():
+        history.in_service = [(start, end) for start, end in history.in_service if not 0 < end < began_s]
+    state.changes = [change for change in state.changes if change.time_s > began_s]
+    state.trimmed = True
+
+
+def _rows_since(lines: Sequence[bytes], began_s: int) -> list[bytes]:
+    """Return the rows of the jobs that ended at `began_s` or later, and the last row, which the state names."""
+    return [*(line for line in lines[:-1] if int(records.cells(line)[END]) >= began_s), *lines[-1:]]

@@ -82,7 +82,7 @@ def test_a_folder_applied_alone_may_run_critical_pods(folder):
     pods = [item["spec"]["template"]["spec"] for item in items if item["kind"] in ("Deployment", "DaemonSet")]
     [quota] = [item["spec"] for item in items if item["kind"] == "ResourceQuota"]
     [scope] = quota["scopeSelector"]["matchExpressions"]
-    assert {pod["priorityClassName"] for pod in pods} <= set(scope["values"])
+    assert {pod.get("priorityClassName") for pod in pods} - {None} <= set(scope["values"])
 
 
 @pytest.mark.testbed

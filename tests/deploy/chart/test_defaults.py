@@ -21,8 +21,8 @@ from tests.simulator.planning.small_fleet import FLEET
 from tests.testbed import build
 from tools import manifests
 
-OF_THE_INSTALLATION = {"audit_mib", "extender_weight"}
-"""What the chart sets to fit its own volume and its own configuration of kube-scheduler."""
+OF_THE_INSTALLATION = {"audit_mib", "audit_to_observer", "extender_weight"}
+"""What the chart sets to fit its own volume, its observer and its own configuration of kube-scheduler."""
 
 
 class Reached(BaseException):

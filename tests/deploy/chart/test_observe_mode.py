@@ -95,10 +95,15 @@ def test_the_pod_has_the_program_s_settings_and_preempts_nothing(everything):
 )
 @pytest.mark.parametrize("mode", ["observe", "schedule"])
 def test_the_volume(record, claim, made, mode):
-    rendered = objects(record=record, mode=mode)
+    rendered = objects("--namespace=default", record=record, mode=mode)
     [volume] = rendered["Deployment", NAME]["spec"]["template"]["spec"]["volumes"]
     assert volume.get("persistentVolumeClaim", {}).get("claimName") == claim
     assert (("PersistentVolumeClaim", "muster-record") in rendered) == made
+    [container] = rendered["Deployment", NAME]["spec"]["template"]["spec"]["containers"]
+    has_backup = "--backup-config-map=default/muster-record-backup" in container["args"]
+    assert has_backup == (("ConfigMap", "muster-record-backup") in rendered) == (claim is None)
+    rules = rendered.get(("Role", NAME), {}).get("rules", ())
+    assert [rule["resourceNames"] for rule in rules] == [["muster-record-backup"]] * has_backup
 
 
 @pytest.mark.regression

@@ -131,4 +131,4 @@ def test_to_scheduling_and_back(home):
     ]
 
     home.kubectl("-n", SPACE, "delete", "pvc", "muster-record")
-    assert "WARNING: the record is in an emptyDir" in upgrade(home, "mode=observe", "--dry-run=server")
+    assert "in the ConfigMap muster-record-backup" in upgrade(home, "mode=observe", "--dry-run=server")

@@ -135,6 +135,13 @@ async def test_the_doctor_finds_what_waits_for_a_scheduler_that_is_gone(tmp_path
         ]
 
 
+@pytest.mark.parametrize(("arguments", "verdict"), [((), "ok"), ((observer_findings.BESIDE_SCHEDULER,), "warn")])
+def test_with_a_backup_the_doctor_warns_only_about_the_decision_log(arguments, verdict):
+    container = {"args": [f"{observer_findings.BACKUP}=a/b", *arguments]}
+    finding = observer_findings._volume({"spec": {"containers": [container], "volumes": [{"name": "record"}]}})
+    assert finding.verdict == verdict and ("decision log is lost" in finding.observation) is bool(arguments)
+
+
 async def test_a_running_observer_is_read_at_an_address_and_commits_when_it_is_stopped(tmp_path):
     record_port, health_port = ports.free(2)
     async with embedded.Server() as server, await client.Client.connect(server.kubeconfig(tmp_path / "config")) as api:

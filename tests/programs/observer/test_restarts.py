@@ -119,8 +119,12 @@ def test_helm_claims_a_volume_once_the_cluster_has_a_default_class(home):
         return deployment["spec"]["template"]["spec"]["volumes"][0]
 
     assert "emptyDir" in volume() and not home.kubectl("-n", SPACE, "get", "pvc", "-o", "name")
+    account = f"--as=system:serviceaccount:{SPACE}:{processes.NAME}"
+    backup = "-n", SPACE, "patch", "configmap", "muster-record-backup", "-p", '{"binaryData": {"a": "YQ=="}}', account
+    home.kubectl(*backup)
     home.kubectl("create", "-f", "-", stdin=yaml.safe_dump(DEFAULT_CLASS))
     helm(home, "upgrade", "muster", processes.CHART, "--reuse-values", "--force-conflicts")
     assert volume()["persistentVolumeClaim"] == {"claimName": "muster-record"}
+    assert "no change" in home.kubectl(*backup), "the record moves to the volume"
     claim = json.loads(home.kubectl("-n", SPACE, "get", "pvc", "muster-record", "-o", "json"))
     assert claim["spec"]["accessModes"] == ["ReadWriteOnce"]

@@ -22,6 +22,7 @@ from tests.testbed.machine import process
 
 DEPLOY = Path(__file__).parents[3] / "deploy/scheduler"
 INSTALLED = yaml.safe_load((DEPLOY / "kustomization.yaml").read_text())["resources"]
+RECORDS = "observer.yaml", "decisions.yaml"
 SPACE, NAME = "muster-system", "muster-scheduler"
 LABELS = {"app.kubernetes.io/name": NAME}
 
@@ -31,7 +32,8 @@ def manifest(*named: str) -> list[JsonDict]:
 
 
 def of_kind(kind: str, *named: str) -> JsonDict:
-    [item] = [item for item in manifest(*(named or INSTALLED)) if item["kind"] == kind]
+    own = (name for name in INSTALLED if name not in RECORDS)
+    [item] = [item for item in manifest(*(named or own)) if item["kind"] == kind]
     return item
 
 
@@ -48,7 +50,8 @@ def container() -> JsonDict:
 def settings() -> config.Config:
     """Return the settings that the Deployment gives."""
     values = {"NAMESPACE": SPACE, "POD_NAME": "one"}
-    given = dict(argument.removeprefix("--").split("=", 1) for argument in container()["args"])
+    pairs = (argument.removeprefix("--").partition("=") for argument in container()["args"])
+    given = {name: value if has_value else "true" for name, has_value, value in pairs}
     filled = {name: _filled(value, values) for name, value in given.items()}
     return config.Config(**{name.replace("-", "_"): value for name, value in filled.items()})
 
@@ -87,6 +90,16 @@ def test_the_certificate_is_where_the_secret_is_mounted() -> None:
         certificate for certificate in secrets.values() if certificate["secretName"] == volume["secret"]["secretName"]
     ]
     assert f"{NAME}.{SPACE}.svc" in served["dnsNames"]
+
+
+def test_the_decision_log_goes_to_an_observer_with_a_volume() -> None:
+    assert settings().audit_to_observer and set(RECORDS) <= set(INSTALLED)
+    assert of_kind("Role", *RECORDS)["rules"][0]["resources"] == ["pods/portforward"]
+    assert of_kind("RoleBinding", *RECORDS)["subjects"][0]["name"] == pod()["spec"]["serviceAccountName"]
+    [volume] = of_kind("Deployment", *RECORDS)["spec"]["template"]["spec"]["volumes"]
+    claim = of_kind("PersistentVolumeClaim", *RECORDS)["metadata"]
+    assert volume["persistentVolumeClaim"] == {"claimName": claim["name"]}
+    assert claim["labels"]["app.kubernetes.io/name"] == "muster-records", "an uninstallation keeps it"
 
 
 def test_the_ports_agree() -> None:

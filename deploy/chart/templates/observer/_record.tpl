@@ -17,6 +17,12 @@
 {{- else if include "muster.chosen" (list $choice $possible) }}muster-record{{ end -}}
 {{- end }}
 
+{{/* Whether the record has a backup. One that exists stays, so that the record moves to a volume that is added later. */}}
+{{- define "muster.hasRecordBackup" -}}
+{{- $left := include "muster.owns" (list . (lookup "v1" "ConfigMap" .Release.Namespace "muster-record-backup")) -}}
+{{- if or $left (and (include "muster.hasObserver" .) (not (include "muster.recordClaim" .))) }}yes{{ end }}
+{{- end }}
+
 {{/* Whether the scheduler sends its decision log to the observer, because it has no persistent volume of its own. */}}
 {{- define "muster.sendsDecisions" -}}
 {{- $own := or .Values.scheduler.decisions.existingClaim .Values.scheduler.decisions.storageClass -}}

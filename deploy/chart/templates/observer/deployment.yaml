@@ -57,6 +57,9 @@ spec:
             - --health-port=9446
             # An eighth of the volume: files are replaced by copies, and the record passes through memory when it is fetched.
             - --record-mib={{ include "muster.recordSize" . | trimSuffix "Gi" | int | mul 128 }}
+            {{- if include "muster.hasRecordBackup" . }}
+            - --backup-config-map={{ .Release.Namespace }}/muster-record-backup
+            {{- end }}
             # Half of the volume, for the decision logs that the scheduler sends.
             - --decisions-mib={{ include "muster.recordSize" . | trimSuffix "Gi" | int | mul 512 }}
             {{- range $option := list "extra-accelerators" "extra-drivers" "level-labels" "log-level" "sync-s" }}

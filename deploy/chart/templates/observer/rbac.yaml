@@ -5,7 +5,7 @@ metadata:
   name: muster-observer
   namespace: {{ .Release.Namespace }}
 ---
-# All that the observer may do. It writes nothing, and reads no Secret or ConfigMap.
+# Outside its own backup, the observer writes nothing, and reads no Secret or ConfigMap.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
