@@ -1,14 +1,14 @@
 """Writes a command's files into a folder that may also hold the user's files.
 
 A hidden file lists the digest of everything that the last run wrote. Only a file that still has its listed digest is
-replaced or deleted, so a file becomes the user's when the user edits it.
+replaced or deleted, so a file becomes the user's when the user edits it. Without the list, all files are the user's.
 """
 
 import contextlib
 import hashlib
 import os
 import tempfile
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -27,15 +27,12 @@ class OutputFolder:
         The files that the command reads. They are kept even if an earlier run wrote them.
     listing : str
         The name of the hidden list. Commands that share it replace each other's files.
-    unlisted : callable
-        Returns the names that a release before 0.8.0, which kept no list, wrote into a folder.
     """
 
     path: Path
     names: Collection[str]
     inputs: Collection[Path | str]
     listing: str
-    unlisted: Callable[[Path], Iterable[str]]
 
     def __post_init__(self) -> None:
         if os.path.lexists(self.path) and not self.path.is_dir():
@@ -80,8 +77,11 @@ class OutputFolder:
             path = self.path / name
             is_taken = os.path.lexists(path) or (os.path.lexists(path.parent) and not path.parent.is_dir())
             if name not in files_of_earlier_run and (is_taken or not self._is_path_inside_folder(name)):
+                why = "Muster did not write it, or it was edited"
+                if not (self.path / self.listing).exists():
+                    why = f"the folder has no list {self.listing} that shows that Muster wrote it"
                 raise bad_input.BadInput(
-                    f"holds other files: {name} would be replaced, but Muster did not write it, or it was edited",
+                    f"holds other files: {name} would be replaced, but {why}",
                     file=str(self.path),
                     remedy="move that file away, or name another folder for --out",
                 )
@@ -90,7 +90,7 @@ class OutputFolder:
         """Return the digest of each file that an earlier run wrote and that nobody has changed since."""
         listing = self.path / self.listing
         if not listing.exists():
-            return self._digests_of_existing_files(self.unlisted(self.path))
+            return {}
         listed = {line.partition("  ")[::2] for line in listing.read_text("utf-8").splitlines()}
         present = self._digests_of_existing_files({name for _, name in listed})
         return {name: digest for name, digest in present.items() if (digest, name) in listed}

@@ -143,23 +143,7 @@ def _prepare(case: cases.Case, processes: workers.Processes, exact: bool) -> slo
 
 def output_folder(path: Path, input_files: list[Path | str]) -> output_folders.OutputFolder:
     """Return the folder for the tuned files. They have their own list, so they can share a folder with a plan's results."""
-    return output_folders.OutputFolder(path, FILES, input_files, ".muster-tuned", _of_earlier_release)
-
-
-def _of_earlier_release(folder: Path) -> tuple[str, ...]:
-    """Return the tuned files if they hold nothing but what `write` writes. An installation's own have the same names."""
-    try:
-        documents = [yaml.safe_load((folder / name).read_bytes()) for name in FILES]
-    except OSError, yaml.YAMLError:
-        return ()
-    match documents:
-        case [
-            {"scheduler": {"settings": dict(flags), "documents": {"policy": _}, **more}, **further},
-            {"spec": _},
-            {"policy": str(), "patience_s": _} as tuned,
-        ] if not (more or further) and {str(flag).replace("-", "_") for flag in flags} <= tuned.keys():
-            return FILES
-    return ()
+    return output_folders.OutputFolder(path, FILES, input_files, ".muster-tuned")
 
 
 def write(folder: Path, best: tunings.Setting) -> None:

@@ -18,7 +18,7 @@ TABLES = ("jobs", "series", "usage")
 
 def output_folder(path: Path, names: Collection[str], inputs: Collection[Path | str]) -> output_folders.OutputFolder:
     """Return the folder for the results of a replay, comparison or plan. Raise `BadInput` if it can't take `names`."""
-    return output_folders.OutputFolder(path, names, inputs, ".muster-results", _of_earlier_release)
+    return output_folders.OutputFolder(path, names, inputs, ".muster-results")
 
 
 def names(policies: Iterable[str] | None = None) -> list[str]:
@@ -29,24 +29,6 @@ def names(policies: Iterable[str] | None = None) -> list[str]:
         f"{prefix}{stem}{mark}.{form}" for prefix in prefixes for stem, form in kinds for mark in ("", ".partial")
     ]
     return [*REPORT, *(f"plots/{name}.svg" for name in PLOTS), *of_runs]
-
-
-def _of_earlier_release(path: Path) -> Sequence[str]:
-    """Return the files that belong to the folder's ``result.json``. There are none if another program wrote that."""
-    try:
-        result = json.loads((path / MARK).read_bytes())
-    except OSError, ValueError:
-        return []
-    match result:
-        case {"provenance": {"source_sha256": _}, "policies": [*policies]}:
-            return names(policies)
-        case {"provenance": {"source_sha256": _}}:
-            return names()
-        case {"answers": _, "cases": {"proposed quotas": {"recorded": _}}}:
-            return [*REPORT, QUOTAS]
-        case {"answers": _, "cases": _, "assumptions": _}:
-            return REPORT
-    return []
 
 
 def write_run(folder: Path, run: scenario.Run, prefix: str = "") -> None:

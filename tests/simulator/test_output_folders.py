@@ -86,16 +86,12 @@ def test_tune_does_not_replace_the_values_of_an_installation():
     refuses("values.yaml", *TUNE, "--out", "chart")
 
 
-@pytest.mark.parametrize("is_listed", [True, False])
-def test_tune_replaces_its_own_files_until_they_are_edited(is_listed):
-    def tuned():
+def test_tune_replaces_its_own_files_until_they_are_edited():
+    for _ in range(2):
         with tune.output_folder(Path("out"), []).stage_and_publish_files() as folder:
             tune.write(folder, tunings.Setting(defaults.INSTALLED, inputs.policies_of(["muster"])[0]))
-        if not is_listed:
-            Path("out/.muster-tuned").unlink()
-
-    tuned()
-    tuned()
+    shutil.copytree("out", "copy", ignore=shutil.ignore_patterns(".*"))
+    refuses("no list .muster-tuned", *TUNE, "--out", "copy")
     write({"out/values.yaml": Path("out/values.yaml").read_text() + "driver: {enabled: false}\n"})
     refuses(".yaml would be replaced", *TUNE, "--out", "out")
 
@@ -116,23 +112,21 @@ def test_results_of_another_command_go_unless_they_are_edited_or_an_input():
     assert Path("out/quotas.yaml").exists()
 
 
-@pytest.mark.parametrize("release", ["0.1.0", "0.6.0"])
-def test_the_folder_of_an_earlier_release_is_recognised_by_its_file_names(release):
-    shutil.copytree(RELEASED / release / "simulator" / "replay", "out")
+def test_the_folder_of_a_release_with_a_list_is_continued():
+    shutil.copytree(RELEASED / "0.8.0/simulator/replay", "out")
     mine = write({"out/notes.md": "mine", "out/my-jobs.csv": TRACE, "out/quotas.yaml": "mine"})
     refuses("jobs.csv", "replay", "jobs.csv", "--fleet", "fleet.yaml", "--out", ".")
     succeeds(*PLAN, "--out", "out")
     assert tree("out").keys() == {*mine, "out/.muster-results", "out/report.html", "out/result.json"}
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("command", [COMPARE, (*PLAN, "--propose-quotas")])
-def test_a_folder_without_its_list_is_continued(command):
-    succeeds(*command, "--out", "out")
-    before = tree()
-    Path("out/.muster-results").unlink()
-    succeeds(*command, "--out", "out")
-    assert tree() == before
+@pytest.mark.parametrize("release", ["0.7.0", "0.8.0"])
+@pytest.mark.parametrize("command", [REPLAY, COMPARE, PLAN])
+def test_results_without_their_list_are_kept(release, command):
+    """`cp -r out/* copy/` leaves the list behind, and nothing else shows that a result was edited."""
+    shutil.copytree(RELEASED / release / "simulator/replay", "out", ignore=shutil.ignore_patterns(".*"))
+    write({"out/jobs.csv": "edited"})
+    refuses("no list .muster-results", *command, "--out", "out")
 
 
 @pytest.mark.parametrize(
@@ -163,7 +157,7 @@ def test_an_output_file_is_written_through_a_link_or_into_a_pipe():
 
 
 def run(folder, files, meanwhile=lambda: None):
-    target = output_folders.OutputFolder(Path(folder), files, (), ".list", lambda _: ())
+    target = output_folders.OutputFolder(Path(folder), files, (), ".list")
     with target.stage_and_publish_files() as fresh:
         write({fresh / name: text for name, text in files.items()})
         meanwhile()
