@@ -75,7 +75,10 @@ def _check(into: inputs.Input) -> None:
         raise bad_input.BadInput(problem, file=into.source, remedy=COMPLETE)
     namespaces = {namespace for namespace, _ in store["pods"]}
     if not namespaces:
-        into.notes.append(f"The dump has no pods, so every GPU counts as free. If that is wrong, save {COMMAND}.")
+        into.notes.append(
+            "The dump has no pods, so only the GPUs of allocated ResourceClaims count as used. "
+            f"If pods are running, save {COMMAND}."
+        )
     elif len(namespaces) == 1:
         into.notes.append(
             f"The dump has only pods of namespace {namespaces.pop()}: "
