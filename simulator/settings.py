@@ -1,5 +1,6 @@
 """The ``Quotas``, ``Tenant`` and ``Faults`` documents of a replay."""
 
+import difflib
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -8,13 +9,16 @@ import pydantic
 from scheduler.common import bad_input, document, lazy_imports
 from scheduler.core.gang import queue_config, tenant_specs
 from simulator import faults, recorded_faults
-from simulator.trace import content, jobs
+from simulator.trace import caveats, content, jobs
 
 with lazy_imports.deferred():  # Only a replay with quotas needs these.
     from scheduler.inputs.policies import quota_documents, tenant_documents
     from simulator.fleet import cluster_queues
 
 Seconds = Annotated[float, pydantic.Field(ge=0, le=1e12, allow_inf_nan=False)]
+
+CLUSTER_QUEUE = "ClusterQueue"
+QUOTA_KINDS = ("Tenant", "Quotas", CLUSTER_QUEUE)
 
 OTHER_KINDS = ("ScoringPolicy", "Reservation", "QueueStop", "PriorityOverride")
 """Muster's objects that administrators keep beside their Tenants."""
@@ -63,25 +67,19 @@ class Faults(_Frozen):
 
 
 def quotas(path: Path) -> tuple[queue_config.Quota, ...]:
-    """Read a quota document, or ClusterQueues of Kueue.
-
-    Raises
-    ------
-    SettingsError
-    """
-    parts = list(content.file_parts(path, SettingsError))
-    if queues := [queue for part in parts for queue in cluster_queues.listed(part)]:
-        return cluster_queues.quotas(parts[0], queues)
-    return quota_documents.read(path, SettingsError)
+    """Read the quotas of a Quotas document or of Kueue's ClusterQueues, or raise `SettingsError`."""
+    return tenants(path)[0]
 
 
 def quota_notes(path: Path) -> list[str]:
-    """Return which limits of the ClusterQueues in a valid quota file are not replayed."""
-    return cluster_queues.notes(list(content.file_parts(path, SettingsError)))
+    """Return which objects of a valid quota file, and which limits of its ClusterQueues, are not replayed."""
+    by_kind = _objects_by_kind(path)
+    left_out = caveats.note("kind", "of object left out of the quotas", sorted(by_kind.keys() - QUOTA_KINDS), 10)
+    return cluster_queues.notes([each.value for each in by_kind.get(CLUSTER_QUEUE, ())]) + left_out
 
 
 def tenants(path: Path) -> tuple[tuple[queue_config.Quota, ...], tuple[tenant_specs.Tenant, ...]]:
-    """Read Tenant objects, with at most one quota document among them; else as `quotas` does.
+    """Read Tenant objects and at most one Quotas document, or else Kueue's ClusterQueues.
 
     Objects of other kinds are skipped, so that the file can be the one that a cluster gets.
 
@@ -89,36 +87,44 @@ def tenants(path: Path) -> tuple[tuple[queue_config.Quota, ...], tuple[tenant_sp
     ------
     SettingsError
     """
-    if not any(_has_tenant(part.value) for part in content.file_parts(path, SettingsError)):
-        return quotas(path), ()
-    rows: tuple[queue_config.Quota, ...] = ()
+    by_kind = _objects_by_kind(path)
+    objects, documents, queues = (by_kind.get(kind, []) for kind in QUOTA_KINDS)
+    if not (objects or documents or queues):
+        raise SettingsError("has no Tenant, Quotas or ClusterQueue", file=str(path), value=", ".join(by_kind))
+    if queues and (objects or documents):
+        raise queues[0].fault(
+            ("kind",), "ClusterQueues can't be combined with other quotas", remedy="keep one of the two"
+        )
+    if documents[1:]:
+        raise documents[1].fault(("kind",), "a second Quotas document", remedy="merge the two")
     found: dict[str, tenant_specs.Tenant] = {}
-    for source in document.read_objects(path, SettingsError):
-        if isinstance(source.value, dict) and source.value.get("kind") == "Quotas" and not rows:
-            rows = quota_documents.checked(source)
-            continue
-        if _is_unrelated(source.value):
-            continue
+    for source in objects:
         tenant = tenant_documents.checked(source)
         if found.setdefault(tenant.name, tenant) is not tenant:
             raise source.fault(("metadata", "name"), "two tenants have this name", tenant.name, "merge them")
-    return rows, tuple(found[name] for name in sorted(found))
+    rows = cluster_queues.quotas(queues[0], [each.value for each in queues]) if queues else ()
+    return quota_documents.checked(document.as_written(documents[0])) if documents else rows, tuple(
+        found[name] for name in sorted(found)
+    )
 
 
-def _is_unrelated(value: object) -> bool:
-    """Return whether an object is certainly no quota. A misspelled Tenant or a ClusterQueue must not be lost silently."""
-    if not isinstance(value, dict) or not isinstance(kind := value.get("kind"), str):
-        return False
-    if str(value.get("apiVersion", "muster.dev/")).startswith("muster.dev/"):
-        return kind in OTHER_KINDS
-    return kind not in (tenant_documents.KIND, "Quotas", "ClusterQueue")
-
-
-def _has_tenant(value: object) -> bool:
-    if not isinstance(value, dict):
-        return False
-    items = value.get("items")
-    return value.get("kind") == tenant_documents.KIND or (isinstance(items, list) and any(map(_has_tenant, items)))
+def _objects_by_kind(path: Path) -> dict[str, list[document.Document]]:
+    """Read the objects of a quota file, and refuse any that may be a misspelled quota or a list of quotas."""
+    by_kind: dict[str, list[document.Document]] = {}
+    known = {kind.casefold(): kind for kind in QUOTA_KINDS}
+    for source in (each for part in content.file_parts(path, SettingsError) for each in document.split_list(part)):
+        value = source.value if isinstance(source.value, dict) else {}
+        if not isinstance(kind := value.get("kind"), str):
+            raise source.fault(("kind",), "an object has no kind", remedy="write Tenant, Quotas or ClusterQueue")
+        if kind not in (*QUOTA_KINDS, *OTHER_KINDS):
+            if "items" in value or kind.endswith("List"):
+                remedy = "write kind: List with its objects under items, and no list inside another"
+                raise source.fault(("kind",), "not a list of objects", kind, remedy)
+            meant = [known[each] for each in difflib.get_close_matches(kind.casefold(), known, 1, 0.8)]
+            if meant or str(value.get("apiVersion")).startswith("muster.dev/"):
+                raise source.fault(("kind",), "not a kind of quota", kind, f"write {' or '.join(meant or QUOTA_KINDS)}")
+        by_kind.setdefault(kind, []).append(source)
+    return by_kind
 
 
 def eviction_costs(trace: jobs.Trace | None) -> faults.Faults:

@@ -123,7 +123,7 @@ def read_objects(path: Path, error: type[bad_input.BadInput]) -> list[Document]:
 
 def parse_objects(file: str, text: str, error: type[bad_input.BadInput]) -> list[Document]:
     """Parse YAML text into one document per Kubernetes object, splitting Lists and dropping status and server metadata."""
-    return [as_written(item) for each in _parse(file, text, error, several=True) for item in _items(each)]
+    return [as_written(item) for each in _parse(file, text, error, several=True) for item in split_list(each)]
 
 
 def of(name: str, value: Any, error: type[bad_input.BadInput]) -> Document:
@@ -148,7 +148,7 @@ def _places(value: Any, place: Place) -> Iterator[Place]:
             yield from _places(part, (*place, key))
 
 
-def _items(source: Document) -> list[Document]:
+def split_list(source: Document) -> list[Document]:
     """Split a Kubernetes List into one document per item. Any other non-empty document is returned alone."""
     top = source.value
     if not (isinstance(top, dict) and str(top.get("kind")).endswith("List") and isinstance(top.get("items"), list)):

@@ -4,7 +4,7 @@ from __future__ import annotations  # noqa: TID251 (dataclasses would load the d
 
 import collections
 import datetime
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, ClassVar, get_args
@@ -31,7 +31,7 @@ with lazy_imports.deferred():
     from scheduler.core.snapshot import topologies
     from scheduler.inputs import policies
     from scheduler.inputs.policies import reservation_documents
-    from simulator import defaults, faults, resumable_jobs, scenario, settings
+    from simulator import defaults, faults, resumable_jobs, scenario, settings, tenant_names
     from simulator.collectives import runtimes, speeds
     from simulator.commands import console
     from simulator.fleet import fleets, machines
@@ -440,12 +440,15 @@ def read(given: Arguments) -> Inputs:
     console.note(machines.link_notes(fleet.nodes()))
     if made is not None and given.queue not in ("fifo", "skip") and (given.queue or made.expected_s.any()):
         console.note([summary.declarations(made)])
-    quotas, tenants = read_tenants(given.quota, fleet)
+    in_trace = made.tenants if made is not None else ()
+    if drawn is not None and (given.quota or given.reservations):
+        in_trace = synthetic.generate(drawn, np.random.default_rng(0)).tenants
+    quotas, tenants, quota_notes = read_tenants(given.quota, fleet, path, in_trace)
     if made is not None and not given.keep_impossible:
         refuse_without_quota(made, quotas, tenants)
     wanted = read_target(given.target)
     console.note(f"--target: {note}" for note in (wanted.notes if wanted else ()))
-    console.note(settings.quota_notes(given.quota) if given.quota else ())
+    console.note(quota_notes)
     broken = settings.broken(given.faults) if given.faults else settings.eviction_costs(made)
     if given.resumable:
         broken = broken if given.faults else resumable_jobs.COSTS
@@ -459,7 +462,9 @@ def read(given: Arguments) -> Inputs:
         drawn=drawn,
         read=None if made is None else _cut(made, given),
         wanted=wanted,
-        calendar=_calendar(given, given.reservations, made) if given.reservations else None,
+        calendar=_calendar(given, given.reservations, made, {*in_trace, *(each.name for each in tenants)})
+        if given.reservations
+        else None,
     )
 
 
@@ -472,9 +477,17 @@ def read_target(target: str) -> jobs.Trace | None:
     return traces.read(Path(target))
 
 
-def _calendar(given: Arguments, path: Path, trace: jobs.Trace | None) -> events.CalendarChanged:
+def _calendar(given: Arguments, path: Path, trace: jobs.Trace | None, tenants: set[str]) -> events.CalendarChanged:
     """Return the reservations of a file, with the date at which virtual time begins."""
     wanted = reservation_documents.read(path, bad_input.BadInput)
+    new = tenant_names.spellings({each.tenant for each in wanted if each.tenant}, tenants, path)
+    wanted = tuple(replace(each, tenant=new.get(each.tenant, each.tenant)) for each in wanted)
+    console.note(tenant_names.notes_on_spellings(new, path))
+    console.note(
+        f"the Reservation {each.name} is for the tenant {each.tenant}, which has no jobs in the trace"
+        for each in wanted
+        if each.tenant and each.tenant not in tenants
+    )
     first_s = float(trace.submit_s[0]) if trace is not None and len(trace) else 0.0
     if not given.trace_start:
         if trace is None or trace.began_s + first_s <= demands.DATED_S:
@@ -520,16 +533,23 @@ def refuse_impossible(trace: jobs.Trace, path: Path, fleet: fabrics.Fabric) -> N
 
 
 def read_tenants(
-    path: Path | None, fleet: fabrics.Fabric
-) -> tuple[tuple[queue_config.Quota, ...], tuple[tenant_specs.Tenant, ...]]:
-    """Read the file of ``--quota``, and say what the statuses of its Tenant objects would report."""
-    quotas, tenants = settings.tenants(path) if path else ((), ())
+    path: Path | None, fleet: fabrics.Fabric, trace: Path, in_trace: Collection[str]
+) -> tenant_names.Matched:
+    """Read the file of ``--quotas`` for the tenants of a trace, and say what the statuses of its Tenants would report."""
+    if path is None:
+        return tenant_names.Matched((), ())
+    quotas, tenants = settings.tenants(path)
     if tenants:
         tree = tenant_trees.build_tenant_tree(
             quotas, tenants, cluster_models.count_cluster_gpu_models(topologies.compile_topology(fleet))
         )
         console.note([f"Tenant {name}: {tenant_messages.describe(own)}." for name, own in tree.problems.items()])
-    return quotas, tenants
+    if saved_clusters.is_file_of_tenants(
+        path, trace
+    ):  # They applied by their exact names, and the record has its notes.
+        return tenant_names.Matched(quotas, tenants)
+    matched = tenant_names.match_quotas(quotas, tenants, in_trace, path)
+    return matched._replace(notes=(*matched.notes, *settings.quota_notes(path)))
 
 
 def refuse_without_quota(

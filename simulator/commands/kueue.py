@@ -16,7 +16,7 @@ with lazy_imports.deferred():
     from simulator.fleet import fleets
     from simulator.planning.kueue import admissions, device_places, documents, fleet_levels, objects, timelines
     from simulator.report import sheet, units
-    from simulator.trace import cell_values
+    from simulator.trace import caveats, cell_values
 
 GIB = 1 << 30
 
@@ -82,6 +82,7 @@ def _unchecked(setup: objects.Setup, places: device_places.DevicePlaces | None) 
     """Yield what of the pods' topology requests could not be looked at."""
     if places is not None:
         yield from places.levels.notes()
+        yield from caveats.assumed_products(places.products)
         return
     names = [each.name for each in setup.workloads if any(pods.levels for pods in each.pod_sets)]
     if names:

@@ -316,10 +316,11 @@ class Reading:
             console.refuse("--fleet: name the fleet: a preset, a file or a dump")
         fleet = purchases.with_machines(fleets.read(source, rack_nodes=self.given["rack_nodes"]), chosen("add", {}))
         quota, broken = chosen("quota"), chosen("faults")
-        quotas, tenants = inputs.read_tenants(Path(quota) if quota else None, fleet)
         trace = self.trace(fleet, list(chosen("add", {})))
+        quotas, tenants, quota_notes = inputs.read_tenants(
+            Path(quota) if quota else None, fleet, Path(base.trace), trace.tenants
+        )
         inputs.refuse_without_quota(trace, quotas, tenants)
-        ignored = settings.quota_notes(Path(quota)) if quota else []
         failing = settings.broken(Path(broken)) if broken else settings.eviction_costs(trace)
         windows = tuple(_window(outage, fleet, trace) for outage in chosen("outages", ()))
         policy, mode = saved_records.policy(chosen("policy", policies.DEFAULT)), chosen("queue")
@@ -338,7 +339,7 @@ class Reading:
         )
         target = chosen("target", inputs.LEARNED)
         mix_of = inputs.read_target(target)
-        ignored += [f"--target: {note}" for note in (mix_of.notes if mix_of else ())]
+        ignored = [f"--target: {note}" for note in (mix_of.notes if mix_of else ())]
         return cases.Case(
             name=name,
             trace=trace,
@@ -351,7 +352,7 @@ class Reading:
             broken=replace(failing, maintenance=(*failing.maintenance, *windows)),
             runtime=runtimes.by_name(self.given["runtime"], self.given["recorded_on"]),
             load=chosen("load", 1.0),
-            notes=(*trace.notes, *fleets.notes(fleet), *inputs.missing_gpus(trace, fleet), *ignored),
+            notes=(*trace.notes, *fleets.notes(fleet), *inputs.missing_gpus(trace, fleet), *quota_notes, *ignored),
         )
 
     def trace(self, fleet: fabrics.Fabric, bought: Sequence[str] = ()) -> jobs.Trace:

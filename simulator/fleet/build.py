@@ -11,6 +11,7 @@ from scheduler.common import document
 from scheduler.core.model import fabrics, nodes
 from scheduler.core.model.machine_models import catalog, gpu_products
 from simulator.fleet import fleet_documents, machines
+from simulator.trace import caveats
 
 MAX_NODES = 100_000
 
@@ -238,7 +239,11 @@ def fleet(source: document.Document) -> fabrics.Fabric:
     ------
     FleetError
     """
-    return Builder(source).fabric()
+    builder = Builder(source)
+    made = builder.fabric()
+    models = (each.model for each in builder.fleet.spec.machines.values() if not each.like)
+    made.graph.graph[fleet_documents.NOTES] = tuple(caveats.assumed_products(models))
+    return made
 
 
 def _own_machine(made: fleet_documents.Machine, kind: str, name: str) -> nodes.NodeTopology:

@@ -1,5 +1,6 @@
 """Quotas from Kueue's ClusterQueues, as ``kubectl get clusterqueues -o yaml`` gives them: each is a tenant."""
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -7,18 +8,9 @@ from scheduler.common import document
 from scheduler.core.gang import queue_config
 from scheduler.core.model import plugin_resources, quantities
 from simulator.trace import caveats
-from simulator.trace.formats import kubernetes
 
 GPU = "nvidia.com/gpu"
 type Item = Mapping[str, Any]
-
-
-def listed(source: document.Document) -> list[Item]:
-    """Return the ClusterQueues of a document, [] if it is something else."""
-    listed = _objects(source)
-    for item in listed:
-        kubernetes.check_spelling(source.file, str(item["kind"]), ("ClusterQueue",))
-    return [item for item in listed if item["kind"] == "ClusterQueue"]
 
 
 def quotas(source: document.Document, items: list[Item]) -> tuple[queue_config.Quota, ...]:
@@ -29,7 +21,7 @@ def quotas(source: document.Document, items: list[Item]) -> tuple[queue_config.Q
     Raises
     ------
     BadInput
-        A ClusterQueue has no quota for GPUs, or an unexpected form.
+        A ClusterQueue has no quota for GPUs, the name of another, or an unexpected form.
     """
     try:
         rows = [(str(item["metadata"]["name"]), _cohort(item), *_gpus(item)) for item in items]
@@ -38,6 +30,8 @@ def quotas(source: document.Document, items: list[Item]) -> tuple[queue_config.Q
     without = next((name for name, _, nominal, _ in rows if nominal is None), None)
     if without is not None:
         raise source.fault((), f"ClusterQueue {without} has no quota for {GPU}")
+    if twice := [name for name, count in Counter(name for name, *_ in rows).items() if count > 1]:
+        raise source.fault((), f"two ClusterQueues have the name {twice[0]}", remedy="keep one of them")
     shared: dict[str, int] = {}
     for _, cohort, nominal, _ in rows:
         shared[cohort] = shared.get(cohort, 0) + (nominal or 0)
@@ -48,9 +42,9 @@ def quotas(source: document.Document, items: list[Item]) -> tuple[queue_config.Q
     return tuple(result)
 
 
-def notes(sources: Sequence[document.Document]) -> list[str]:
+def notes(items: Sequence[Item]) -> list[str]:
     """Name the limits that `quotas` does not carry over."""
-    found, items = caveats.Caveats("ClusterQueue"), [item for source in sources for item in listed(source)]
+    found = caveats.Caveats("ClusterQueue")
     cohorts = {_cohort(item) for item in items}
     for item in items:
         name, rows = str(item["metadata"]["name"]), _resources(item)
@@ -62,14 +56,7 @@ def notes(sources: Sequence[document.Document]) -> list[str]:
         ignored += ["the boundary of the cohort"] * (len(cohorts) > 1 and bool(_cohort(item)))
         if ignored:
             found.add(name, f"replayed without {', '.join(dict.fromkeys(ignored))}")
-    others = {str(item["kind"]) for source in sources for item in _objects(source)} - {"ClusterQueue"}
-    return found.notes() + caveats.note("kind", "of object left out of the quotas", sorted(others) if items else ())
-
-
-def _objects(source: document.Document) -> list[Item]:
-    top = source.value if isinstance(source.value, dict) else {}
-    items = top.get("items") if top.get("kind") in ("List", "ClusterQueueList") else [top]
-    return [item for item in items or [] if isinstance(item, dict) and "kind" in item]
+    return found.notes()
 
 
 def _resources(item: Item) -> list[Item]:

@@ -63,6 +63,7 @@ def read(file: str, data: bytes, level_labels: tuple[str, ...] = LEVEL_LABELS) -
     made.graph.graph[fleet_documents.NOTES] = (
         *(f"left out, as it is cordoned or not ready: {name}" for name in names),
         *devices.notes(),
+        *caveats.assumed_gpus(name for machine in by_name.values() for name in _guessed_products(machine, devices)),
         *_slice_notes(nodes, by_name),
         *_unknown_resources(nodes, by_name).notes(),
         *caveats.note(
@@ -73,6 +74,17 @@ def read(file: str, data: bytes, level_labels: tuple[str, ...] = LEVEL_LABELS) -
         *caveats.note("node", NO_NODE, sorted({*devices.described, *devices.whole} - {*by_name, *names})),
     )
     return made
+
+
+def _guessed_products(machine: nodes.NodeTopology, devices: device_sources.Sources) -> list[str]:
+    """Return a node's label for its GPU product, if neither a DRA driver nor a more exact label gives the model."""
+    labels = dict(machine.labels)
+    if not machine.gpus or any(each.gpus for each in devices.described.get(machine.name, {}).values()):
+        return []
+    without = {key: value for key, value in labels.items() if key not in plugin_resources.PRODUCT_LABELS}
+    if plugin_resources.gpu_model_from_labels(without) == machine.gpus[0].model:
+        return []
+    return [labels[key] for key in plugin_resources.PRODUCT_LABELS if labels.get(key)][:1]
 
 
 def _has_more(item: Item, machine: nodes.NodeTopology) -> bool:

@@ -101,6 +101,7 @@ def _read(source: tables.Table) -> fabrics.Fabric:
         memory = memory * 1024  # nobody has GPU nodes of less than 10 GB, so these are GB
     gpus = source.integers(columns["gpus"], 0, 16, 0) if "gpus" in columns else np.zeros(len(source), np.int64)
     left: dict[str, None] = {}
+    models: set[str] = set()
     found = caveats.Caveats("node")
     made: dict[str, nodes.NodeTopology] = {}
     paths: dict[str, tuple[str, ...]] = {}
@@ -111,6 +112,7 @@ def _read(source: tables.Table) -> fabrics.Fabric:
             left |= dict.fromkeys(f"left out, as its state is {states[row]}: {name}" for name in names)
             continue
         left |= dict.fromkeys(f"{words}: {name}" for words in _odd(source, columns, row) for name in names)
+        models.add(_model(source, columns, row))
         for name in names:
             machine = _machine(source, columns, row, name, (int(gpus[row]), int(cpus[row]), int(memory[row])))
             found.add(name, *_doubts(source, columns, row, int(gpus[row]), machine))
@@ -135,7 +137,13 @@ def _read(source: tables.Table) -> fabrics.Fabric:
     used = {*columns.values(), *(plain[level] for level in levels)}
     if "gres" not in columns and (unused := [column for column in source.frame.columns if column not in used]):
         source.notes.append(f"columns that were not used: {', '.join(unused)}")
-    fleet.graph.graph[fleet_documents.NOTES] = (*usual, *left, *found.notes(), *source.notes)
+    fleet.graph.graph[fleet_documents.NOTES] = (
+        *usual,
+        *caveats.assumed_gpus(models),
+        *left,
+        *found.notes(),
+        *source.notes,
+    )
     return fleet
 
 
@@ -240,6 +248,14 @@ def hosts(words: str) -> list[str]:
     return names
 
 
+def _model(source: tables.Table, columns: dict[str, str], row: int) -> str:
+    """Return a row's name for its GPUs, or "" if it names a machine model, which has its own."""
+    kind, gres, model = (
+        str(source.frame[columns[fact]][row] or "") if fact in columns else "" for fact in ("kind", "gres", "model")
+    )
+    return "" if kind.lower() in catalog.KINDS else tres.gpus(gres).model or model
+
+
 def _machine(
     source: tables.Table, columns: dict[str, str], row: int, name: str, size: tuple[int, int, int]
 ) -> nodes.NodeTopology:
@@ -256,8 +272,7 @@ def _machine(
             kind,
             catalog.build_node_without_links(name, 0, "", cpu_milli or made.cpu_milli, memory_mib or made.memory_mib),
         )
-    gpus = tres.gpus(cell("gres"))
-    count, model = gpus.number if "gres" in columns else count, gpus.model or cell("model")
+    count, model = tres.gpus(cell("gres")).number if "gres" in columns else count, _model(source, columns, row)
     if count and not model and "gres" not in columns:  # a Slurm site need not name it
         raise source.error(row, columns["gpus"], "nothing names the GPU model", MODEL)
     known = machines.known(

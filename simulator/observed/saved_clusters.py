@@ -29,6 +29,11 @@ def folder_of(trace: Path) -> Path | None:
     return trace.parent if is_recorded else None
 
 
+def is_file_of_tenants(path: Path, trace: Path) -> bool:
+    """Return whether a file has the Tenants of the record to which a file of jobs belongs."""
+    return (folder := folder_of(trace)) is not None and path.resolve() == (folder / records.TENANTS).resolve()
+
+
 def read_trace(path: Path, options: traces.Options, fleet: fabrics.Fabric) -> jobs.Trace:
     """Read the jobs to replay on `fleet`. Those of a record come without its mistakes, and with notes on its history."""
     if (folder := folder_of(path)) is None or not (state := recorded.read_state(folder)).nodes:

@@ -4,6 +4,7 @@ import unicodedata
 from collections.abc import Iterable
 
 from scheduler.core.model import reasons
+from scheduler.core.model.machine_models import gpu_products
 
 EXAMPLES = 3
 
@@ -25,6 +26,24 @@ def alike(field: str, names: Iterable[str]) -> list[str]:
     for name in names:
         spellings.setdefault(unicodedata.normalize("NFKC", name).lower().rstrip("."), []).append(name)
     return [f"{field}: {' and '.join(sorted(own))} count as different" for own in spellings.values() if len(own) > 1]
+
+
+def assumed_gpus(names: Iterable[str]) -> list[str]:
+    """Return a note for each GPU name that fits several products, with the model that `find_gpu_model` takes for it.
+
+    >>> assumed_gpus(["T4", "a100"])
+    ['the GPU a100 is assumed to be the A100-SXM4-80GB; if it is another model, write its full name']
+    """
+    return [
+        f"the GPU {name} is assumed to be the {model.name}; if it is another model, write its full name"
+        for name in sorted(set(names))
+        if (model := gpu_products.find_assumed_gpu_model(name))
+    ]
+
+
+def assumed_products(names: Iterable[str]) -> list[str]:
+    """Return the notes of `assumed_gpus` for the names that `to_catalog_name` translates."""
+    return assumed_gpus(name for name in set(names) if gpu_products.to_catalog_name(name) != name)
 
 
 class Caveats:

@@ -80,3 +80,50 @@ def test_of_cluster_queues(tmp_path):
         "1 ClusterQueue replayed without the quota for cpu, lendingLimit (q)",
         "1 kind of object left out of the quotas (Cohort)",
     ]
+
+
+def node_with(name, **labels):
+    status = {"allocatable": {"nvidia.com/gpu": "2", "cpu": "8", "memory": "64Gi"}}
+    node = record_files.item("Node", "n", {}, status, labels={"cloud.google.com/gke-accelerator": name} | labels)
+    return json.dumps({"apiVersion": "v1", "kind": "List", "items": [node]})
+
+
+def pod_with(name):
+    spec = record_files.pod_spec(1) | {"nodeSelector": {"nvidia.com/gpu.product": name}, "nodeName": "n"}
+    ran = {"terminated": {"startedAt": "2026-01-01T00:00:00Z", "finishedAt": "2026-01-01T01:00:00Z"}}
+    status = {"phase": "Succeeded", "startTime": "2026-01-01T00:00:00Z", "containerStatuses": [{"state": ran}]}
+    return {
+        "kind": "List",
+        "items": [record_files.item("Pod", "p", spec, status, creationTimestamp=status["startTime"])],
+    }
+
+
+FLEETS = [
+    "NodeName=n CPUTot=8 RealMemory=64000 Gres=gpu:{}:2 State=IDLE\n".format,
+    "NODELIST|GRES|CPUS|MEMORY|STATE\nn|gpu:{}:2|8|64000|idle\n".format,
+    "name,gpus,gpu model\nn,2,{}\n".format,
+    (
+        "apiVersion: muster.dev/v1alpha1\nkind: Fleet\nmetadata:\n  name: f\nspec:\n  nodes:\n  - machine: m\n"
+        "  machines:\n    m: {{gpus: 2, model: {}, cpuMilli: 8000, memoryMiB: 64000}}\n"
+    ).format,
+    node_with,
+]
+TRACES = [
+    "JobID|Submit|ElapsedRaw|AllocTRES\n1|5|60|gres/gpu=1,gres/gpu:{}=1\n".format,
+    "job,submit,duration,gpus,gpu_model\na,0,60,1,{}\n".format,
+    "name,submit_s,duration_s,gpus,gpu_models\na,0,60,1,T4|{}\n".format,
+    pod_with,
+]
+
+
+@pytest.mark.parametrize("write", FLEETS + TRACES)
+@pytest.mark.parametrize(("name", "model"), [("nvidia-a100", "A100-SXM4-80GB"), ("nvidia-a100-sxm4-40gb", "")])
+def test_every_reader_says_which_gpu_it_has_assumed(tmp_path, write, name, model):
+    content = write(name)
+    notes = fleet_notes(tmp_path, content) if write in FLEETS else " ".join(record_files.read(tmp_path, content).notes)
+    assert (f"the GPU {name} is assumed to be the {model}" in notes) == bool(model)
+
+
+def test_nothing_is_assumed_if_the_instance_type_gives_the_gpu(tmp_path):
+    node = node_with("nvidia-tesla-a100", **{"node.kubernetes.io/instance-type": "a2-highgpu-2g"})
+    assert "assumed" not in fleet_notes(tmp_path, node)

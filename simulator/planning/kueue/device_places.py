@@ -32,6 +32,7 @@ class DevicePlaces:
     flavors: Mapping[str, objects.Flavor]
     level_labels: Sequence[str] = levels.merge_topology_label_orders(())
     placed: dict[str, placements.Placement] = field(default_factory=dict)
+    products: set[str] = field(default_factory=set, init=False)  # the GPU names of the flavors that were used
     snapshot: snapshots.Snapshot = field(init=False)
     levels: fleet_levels.FleetLevels = field(init=False)
     _scored: scorings.Scoring = field(init=False)
@@ -160,7 +161,9 @@ class DevicePlaces:
     def _role(self, role: gangs.Role, flavors: Mapping[str, str], count: int) -> gangs.Role:
         """Return a role whose pods go to the nodes of their flavors."""
         labels = dict(pair for name in set(flavors.values()) for pair in self._labels_of(name))
-        models = {gpu_products.to_catalog_name(labels[key]) for key in gpu_requests.PRODUCT_LABELS if key in labels}
+        products = {labels[key] for key in gpu_requests.PRODUCT_LABELS if key in labels}
+        self.products |= products
+        models = set(map(gpu_products.to_catalog_name, products))
         wanted = {each.key: each for each in role.request.nodes.selector}
         wanted |= {key: node_constraints.Requirement(key, "In", (value,)) for key, value in labels.items()}
         selector = tuple(each for key, each in sorted(wanted.items()) if self._is_known(key))

@@ -64,7 +64,7 @@ def named_claims(spec: Item) -> list[str]:
 class GpuRequests:
     """Reads pods with the claims, templates and classes of a dump.
 
-    The methods append to `caveats` what they could not count exactly.
+    The methods append to `caveats` what they could not count exactly. `products` has the GPU names that pods have selected.
     """
 
     def __init__(self, items: Iterable[Item] = (), slices: gpu_slices.Slices | None = None) -> None:
@@ -72,6 +72,7 @@ class GpuRequests:
         classes = (device_classes.read(item) for item in self._objects.values() if item["kind"] == "DeviceClass")
         self._classes = {each.name: each for each in classes}
         self._slices = slices
+        self.products: set[str] = set()
 
     def of(self, namespace: str, pod: Item, caveats: list[str], without: Collection[str] = ()) -> requests.PodRequest:
         """Return the request of a pod or a pod template, without the named claims that another pod accounts for."""
@@ -91,13 +92,15 @@ class GpuRequests:
         milli = counts[unit] * unit.milli
         if milli > 1000 and milli % 1000:
             caveats.append(CAPACITY)
+        products = _products(spec)
+        self.products |= products
         request = requests.PodRequest(
             cpu_milli=needed.cpu_milli,
             memory_mib=needed.memory_mib,
             gpus=math.ceil(milli / 1000),
             gpu_milli=min(milli, 1000) or 1000,
             mig=unit.mig,
-            gpu_models=tuple(sorted(_products(spec))),
+            gpu_models=tuple(sorted(set(map(gpu_products.to_catalog_name, products)))),
         )
         may_be_sliced = shared or (plugin_resources.NVIDIA_GPU in extended and not claimed)
         return self._slices.request(request, spec, shared) if self._slices and may_be_sliced else request
@@ -168,7 +171,7 @@ class GpuRequests:
 
 
 def _products(spec: Item) -> set[str]:
-    """Return the GPU models that a pod may run on, by its node selector or the affinity that it requires; none for any."""
+    """Return the GPU products that a pod may run on, by its node selector or the affinity that it requires; none for any."""
     selector = spec.get("nodeSelector") or {}
     chosen = {str(selector[label]) for label in PRODUCT_LABELS if selector.get(label)}
     if not chosen:
@@ -183,4 +186,4 @@ def _products(spec: Item) -> set[str]:
             for term in affinity.get("nodeSelectorTerms") or ()
         ]
         chosen = set().union(*terms) if all(terms) else set()  # a term without products allows all
-    return {gpu_products.to_catalog_name(product) for product in chosen}
+    return chosen

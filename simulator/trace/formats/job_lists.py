@@ -138,7 +138,7 @@ def trace(name: str, listed: JobList, size: pods.PodSize, sha256: str, file: str
         tenants=list(tenant_indexes),
         priority=None if listed.priority is None else listed.priority[rows],
         sha256=sha256,
-        notes=[*notes, *caveats.alike("tenant", tenant_indexes)],
+        notes=[*notes, *caveats.alike("tenant", tenant_indexes), *caveats.assumed_gpus(models)],
         began_s=began_s,
     )
 

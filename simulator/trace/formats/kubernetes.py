@@ -48,7 +48,7 @@ def read(file: str, items: list[Item], name: str, sha256: str, size: pods.PodSiz
         reader = workload_runs.Reader(list(distinct.values()), requested, times.last_heartbeat(items))
         ran = list(reader.workloads())
         others = sorted({str(item["kind"]) for item in items if not _is_read(item)}.difference(SUPPORTING))
-        notes = [*reader.caveats.notes(), *slices.notes()]
+        notes = [*reader.caveats.notes(), *slices.notes(), *caveats.assumed_products(requested.products)]
         notes += caveats.note("kind", "of object left out: only their pods in the dump count", others)
         if len(distinct) < len(listed):
             notes.append("objects that the dump has several times count once, as their last copy")

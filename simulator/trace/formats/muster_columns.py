@@ -16,7 +16,7 @@ import pydantic
 from scheduler.core.model import gangs, node_constraints, requests
 from scheduler.core.model.machine_models import gpu_products
 from simulator import whole_files
-from simulator.trace import backlogs, job_names, jobs, pods, repeats, spreadsheets, tables
+from simulator.trace import backlogs, caveats, job_names, jobs, pods, repeats, spreadsheets, tables
 
 REQUIRED = ("name", "submit_s", "duration_s", "gpus")
 JOB_COLUMNS = (
@@ -99,6 +99,7 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> 
     began_s = float(source.instants("submit_s", MAX_SUBMIT_S)[0] - submit[0])
     duration, waited = _run_or_wait(source)
     origin_s = float(source.numbers("origin_s", 0, MAX_SUBMIT_S, 0).min()) if source.has("origin_s") else 0.0
+    models = source.text("gpu_models", "").unique() if source.has("gpu_models") else ()
     return jobs.build(
         name,
         [pods.completed(each, size) for each in shapes],
@@ -116,6 +117,7 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> 
         tenants=tenants,
         priority=source.integers("priority", -MAX_PRIORITY - 1, MAX_PRIORITY, 0) if source.has("priority") else None,
         sha256=source.sha256,
+        notes=caveats.assumed_products(each.strip() for cell in models for each in cell.split("|")),
     )
 
 

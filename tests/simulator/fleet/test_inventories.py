@@ -103,7 +103,7 @@ def test_nodes_that_slurm_gives_no_jobs_are_left_out_and_named(tmp_path: Path) -
     (tmp_path / "nodes.txt").write_text("NODELIST STATE GRES CPUS MEMORY\n" + "".join(rows))
     fleet = fleets.read(str(tmp_path / "nodes.txt"))
     assert [node.name for node in fleet.nodes()] == ["a", "b", "c", "d"]
-    assert [note[-1] for note in fleets.notes(fleet)] == ["e", "f", "g", "h"]
+    assert [note[-1] for note in fleets.notes(fleet) if note.startswith("left out")] == ["e", "f", "g", "h"]
     (tmp_path / "nodes.txt").write_text("NODELIST STATE GRES CPUS MEMORY\n" + rows[4])
     with pytest.raises(fleet_documents.FleetError, match="field STATE: no node takes jobs"):
         fleets.read(str(tmp_path / "nodes.txt"))

@@ -14,19 +14,23 @@ VENDOR_PREFIX = re.compile(r"^(nvidia|tesla)[-_\s]", re.I)
 
 VENDOR = frozenset({"nvidia", "tesla", "geforce", "gpu"})
 
-OTHER_SPELLINGS = {
+AMBIGUOUS_SPELLINGS = {
     "v100": gpu_models.V100_SXM2_32,
     "a100": gpu_models.A100_SXM4_80,
     "a100 40gb": gpu_models.A100_SXM4_40,
     "a100 80gb": gpu_models.A100_SXM4_80,
-    "h100": gpu_models.H100_SXM5_80,
-    "h100 80gb": gpu_models.H100_SXM5_80,
-    "h100 sxm5": gpu_models.H100_SXM5_80,
-    "h100 sxm": gpu_models.H100_SXM5_80,
-    "h100 mega 80gb": gpu_models.H100_SXM5_80,
     "a100 pcie": gpu_models.A100_PCIE_80,
     "a100 sxm4": gpu_models.A100_SXM4_80,
     "a100 sxm": gpu_models.A100_SXM4_80,
+    "h100": gpu_models.H100_SXM5_80,
+    "h100 80gb": gpu_models.H100_SXM5_80,
+}
+"""Names that leave the memory or the form factor open, with the model that is assumed."""
+
+OTHER_SPELLINGS = AMBIGUOUS_SPELLINGS | {
+    "h100 sxm5": gpu_models.H100_SXM5_80,
+    "h100 sxm": gpu_models.H100_SXM5_80,
+    "h100 mega 80gb": gpu_models.H100_SXM5_80,
     "h200 141gb": gpu_models.H200_SXM_141,
     "h200 sxm": gpu_models.H200_SXM_141,
 }
@@ -59,6 +63,11 @@ def find_gpu_model(name: str) -> devices.GpuModel | None:
     True
     """
     return _models_by_normalized_name().get(_normalize_product_name(name))
+
+
+def find_assumed_gpu_model(name: str) -> devices.GpuModel | None:
+    """Return the model that `find_gpu_model` assumes for a name that fits several products, or None for any other name."""
+    return AMBIGUOUS_SPELLINGS.get(_normalize_product_name(name))
 
 
 def to_catalog_name(name: str) -> str:
