@@ -655,6 +655,30 @@ def test_the_invariants_hold_among_many_resumable_jobs(seed: int) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.regression
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 8))])
+def test_the_invariants_hold_among_many_jobs_that_may_not_survive_an_eviction(seed: int) -> None:
+    """S17 and S21 in a full cluster, for jobs whose pods are recreated and that would fail nevertheless."""
+    dice, state, stream = random.Random(seed), Fleet(), progress_model.Stream(1, 60.0)
+    queue = {"preempt": True, "patience_s": 5.0, "reservation_idle_percent": 50.0}
+    quotas = ((8, math.inf, 8, math.inf, None), (8, 8))[seed % 2]
+    state.start([[4]] * 4, queue, quotas, ("best-fit", "tas-best-fit"), [], stream)
+    for _ in range(80):
+        at_risk = {"eviction_risk": Risk.DEADLINE, "avoids_borrowing": dice.random() < 0.8}
+        wish = {
+            "pods": dice.choice([{"whole": 1}, {"pair": 1}, {"node": 1}, {"node": 2}]),
+            "tenant": dice.choice(["ml", "ml", "web"]),
+            "lasts_s": dice.choice([600.0, 2000.0, 9000.0]),
+        }
+        state.submit([wish | dice.choice([{}, at_risk])], dice.choice([60, 600]))
+        state.capacity_is_kept()
+        state.every_gang_is_in_one_place()
+        state.idle_gpus_are_explained()
+        state.who_waits_has_to()
+    assert effects.Eviction.RECLAIMED in state.book.evictions
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in (0, *range(2, 9), 14))])
 def test_the_invariants_hold_while_long_jobs_yield_to_short_ones(seed: int) -> None:
     dice, state = random.Random(seed), Fleet()

@@ -19,12 +19,12 @@ TENANTS = paths.of(names.API_VERSION, "tenants")
 
 
 @contextlib.asynccontextmanager
-async def sharing(team, gpus):
-    """Let the team's namespace borrow, and yield the labels of the tenant that owns the GPUs."""
+async def sharing(team, gpus, own_gpus=0):
+    """Let the team's namespace borrow beyond `own_gpus`, and yield the labels of the tenant that owns the GPUs."""
     top, owner = f"{team.name}-top", f"{team.name}-owner"
     specs = {
         top: {"quotas": [{"borrowingLimit": 0}]},
-        team.name: {"parent": top, "namespaces": [team.name]},
+        team.name: {"parent": top, "namespaces": [team.name], "quotas": [{"nominal": own_gpus}]},
         owner: {"parent": top, "namespaces": [team.name], "quotas": [{"nominal": gpus}]},
     }
     for name, spec in specs.items():
@@ -138,6 +138,42 @@ async def test_a_job_without_retries_is_reclaimed_three_times_and_completes(team
             path = team.path("v1", "pods", pod["metadata"]["name"], "status")
             await team.api.patch(path, {"status": {"phase": "Succeeded"}})
         team.kubectl("wait", "--for=condition=Complete", "job/train", "--timeout=60s")
+
+
+@pytest.mark.regression
+async def test_jobs_that_an_eviction_would_end_wait_for_their_quota_while_an_ordinary_one_borrows(team):
+    rule = {"action": "FailJob", "onExitCodes": {"operator": "NotIn", "values": [42]}}
+    at_risk = {
+        "queue": {"parallelism": 2, "completions": None, "completionMode": "NonIndexed"},
+        "rule": {"podFailurePolicy": {"rules": [rule]}},
+        "deadline": {"activeDeadlineSeconds": 7200},
+    }
+    async with sharing(team, 8, own_gpus=8) as owner:
+        await team.create([work.pod("first", labels={names.TENANT: team.name})])
+        await running(team, "first", 1)
+        for name, fields in (at_risk | {"train": {}}).items():
+            await team.apply(work.job(name, 1) | {"spec": without_retries(team, work.job_spec(1), **fields)})
+        await running(team, "train", 1)
+        await reclaim(team, owner, 1)
+        await running(team, "train", 1)
+        waiting = [pod for name in at_risk for pod in await alive(team, name)]
+        assert [pod["spec"].get("nodeName") for pod in waiting] == [None] * 4
+        assert not any(job["status"].get("failed") for job in await team.list(work.BATCH, "jobs"))
+
+
+@pytest.mark.regression
+async def test_a_hook_of_argo_cd_gets_no_condition_and_the_job_of_a_resubmitted_flow_fails(team):
+    async with sharing(team, 16) as owner:
+        hook = work.job("train-hook", 1, annotations={"argocd.argoproj.io/hook": "PreSync"})
+        flow = work.job("train-flow", 1, labels={"prefect.io/flow-run-id": "1"})
+        for job in (hook, flow):
+            await team.apply(job | {"spec": without_retries(team, job["spec"])})
+        await running(team, "train", 2)
+        await reclaim(team, owner, 2)
+        await running(team, "train-hook", 1)
+        team.kubectl("wait", "--for=condition=Failed", "job/train-flow", "--timeout=60s")
+        status = (await team.get(work.BATCH, "jobs", "train-hook"))["status"]
+        assert (status.get("conditions"), status.get("failed"), await alive(team, "train-flow")) == (None, None, [])
 
 
 @pytest.mark.parametrize("policy", ["TerminatingOrFailed", "Failed"])
