@@ -72,7 +72,11 @@ class Config(pydantic.BaseModel):
     )
     service: str = pydantic.Field("muster-gateway", description="With --tls-secret, the name of the gateway's Service.")
     client_ca: str = pydantic.Field(
-        "", description="PEM file with a CA. Gateways must present a client certificate that it signed."
+        "",
+        description=(
+            "PEM file with a CA. Gateways must present a client certificate that it signed, and then need no API key. "
+            "Use a CA that signs no certificates for other workloads."
+        ),
     )
     audit: str = pydantic.Field("/var/lib/muster-gateway/audit", description="Directory for the audit log.")
     audit_store: str = pydantic.Field(

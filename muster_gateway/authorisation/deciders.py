@@ -25,7 +25,7 @@ from muster_gateway.policies import (
 )
 from muster_gateway.policies.compiled_policies import AMBIGUOUS, FOREIGN_POOL, CompiledPolicy, Verdict
 from muster_gateway.policies.gateway_requests import GatewayRequest
-from muster_gateway.principals import api_keys
+from muster_gateway.principals import api_keys, authentications
 from muster_gateway.principals.principals import ANONYMOUS, Credentials, Principal, UnknownPrincipal
 
 READING = ("GET", "HEAD", "OPTIONS")
@@ -358,8 +358,9 @@ def _lack(choice: hints.Choice, pool: str, tenant: str) -> tuple[Cause, str]:
 
 
 def _unidentified(number: str, request: GatewayRequest, error: UnknownPrincipal) -> Decision:
-    if error.reason == "keys-away":
-        return Decision(number, "unavailable", pool=request.pool, reason=str(error))
+    if error.reason in ("keys-away", authentications.UNKNOWN_GATEWAY):  # neither is the client's fault
+        is_final = error.reason == authentications.UNKNOWN_GATEWAY
+        return Decision(number, "unavailable", pool=request.pool, reason=str(error), is_final=is_final)
     challenges = headers.challenges(request.credentials.authorization, error.token_error)
     return Decision(
         number,

@@ -1,14 +1,17 @@
 """Envoy's ``ext_proc``: gives the endpoint picker its hint, for pools whose list is too long for a header.
 
-The tenant and the pool are those of the decision, which Envoy hands over as metadata. Nothing is read from headers.
+The tenant and the pool are those of the decision, which Envoy hands over as metadata. Nothing is read from headers. The
+decision's receipt proves that Muster has made it, so that no caller gets the endpoints of a tenant that it has merely named.
 """
 
+import time
 from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Any
 
 import grpc
 
 from muster_gateway.authorisation import headers
+from muster_gateway.costs.receipts import SIGNED, Receipts
 from muster_gateway.endpoints import envoy_configs
 from muster_gateway.endpoints.hints import MAX_CACHED, Hints
 from muster_gateway.protocols.ext_proc import ext_proc_pb2, ext_proc_pb2_grpc
@@ -25,8 +28,8 @@ class ExternalProcessor(ext_proc_pb2_grpc.ExternalProcessorServicer):
         Returns the present hints, None before the first are known.
     """
 
-    def __init__(self, hints: Callable[[], Hints | None]) -> None:
-        self._hints = hints
+    def __init__(self, hints: Callable[[], Hints | None], receipts: Receipts) -> None:
+        self._hints, self._receipts = hints, receipts
         self._known: Hints | None = None
         self._answers: dict[Question, ext_proc_pb2.ProcessingResponse] = {}
 
@@ -49,11 +52,16 @@ class ExternalProcessor(ext_proc_pb2_grpc.ExternalProcessorServicer):
         """Return the hint for a request, or 503: without a hint the picker would choose among the endpoints of all."""
         if envoy_configs.AUTHORISATION not in metadata:
             return _refused("Envoy forwards no decision: add it to forwarding_namespaces")
-        decision = metadata[envoy_configs.AUTHORISATION].fields
-        pool, tenant = (decision[name].string_value if name in decision else "" for name in ("pool", "tenant"))
+        fields = metadata[envoy_configs.AUTHORISATION].fields
+        decision = {name: fields[name].string_value if name in fields else "" for name in (*SIGNED, "receipt", "known")}
+        if self._receipts.verify(decision["receipt"], decision, time.time()) is None:
+            return _refused(
+                "this installation has not signed the decision: ext_authz and ext_proc must call the same one"
+            )
+        pool, tenant = decision["pool"], decision["tenant"]
         if not pool:
             return _refused("the route names no pool")
-        if "known" in decision and decision["known"].string_value:  # no endpoint has to be left out
+        if decision["known"]:  # no endpoint has to be left out
             unhinted = ext_proc_pb2.ProcessingResponse()
             unhinted.request_headers.response.header_mutation.remove_headers.append(headers.ENDPOINTS)
             return unhinted

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Mapping
+from types import MappingProxyType
 from typing import Any
 
 import grpc
@@ -11,7 +12,7 @@ from muster_gateway.authorisation import bodies, client_requests, headers, picke
 from muster_gateway.authorisation.deciders import Decider
 from muster_gateway.authorisation.decisions import Decision
 from muster_gateway.endpoints import envoy_configs
-from muster_gateway.endpoints.envoy_configs import RETRY_HEADER, ROUTE_METADATA, UNCONFIRMED, VERIFIED
+from muster_gateway.endpoints.envoy_configs import KEY_HEADER, RETRY_HEADER, ROUTE_METADATA, UNCONFIRMED, VERIFIED
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Credentials
 from muster_gateway.protocols.authz import authz_pb2, authz_pb2_grpc
@@ -38,7 +39,7 @@ class Authorization(authz_pb2_grpc.AuthorizationServicer):
                     {name: _value(each) for name, each in metadata[UNCONFIRMED].fields.items()}, context
                 )
             policy = self._decider.knowledge.policy
-            asked = read(request.attributes, policy is not None and policy.reads_body, _begun_trace(context))
+            asked = read(request.attributes, policy is not None and policy.reads_body, _call_metadata(context))
             decision = await self._decider.decide(asked, time.time())
             if decision.is_retriable:
                 await _request_retry(context)
@@ -67,14 +68,15 @@ async def _request_retry(context: grpc.aio.ServicerContext[Any, Any] | None) -> 
         await context.send_initial_metadata(((RETRY_HEADER, "true"),))
 
 
-def _begun_trace(context: grpc.aio.ServicerContext[Any, Any] | None) -> str:
-    """Return the traceparent of an Envoy that writes spans itself, "" of others."""
+def _call_metadata(context: grpc.aio.ServicerContext[Any, Any] | None) -> dict[str, str]:
     metadata = context.invocation_metadata() if context is not None else None
-    return next((str(value) for name, value in metadata or () if name == "traceparent"), "")
+    return {name: value for name, value in metadata or () if isinstance(value, str)}
 
 
-def read(attributes: authz_pb2.AttributeContext, with_body: bool, traceparent: str = "") -> GatewayRequest:
-    """Return what Envoy asks about; `traceparent` is that of its own span."""
+def read(
+    attributes: authz_pb2.AttributeContext, with_body: bool, call_metadata: Mapping[str, str] = MappingProxyType({})
+) -> GatewayRequest:
+    """Return what Envoy asks about. The metadata of its call has its key, and the traceparent of its own span."""
     http, route = attributes.request.http, attributes.context_extensions
     sent, content = client_headers(http), http.raw_body or http.body.encode()
     body = bodies.handed_over(content, http.method, sent) if with_body else bodies.NOT_READ
@@ -87,7 +89,9 @@ def read(attributes: authz_pb2.AttributeContext, with_body: bool, traceparent: s
         target=(http.method, http.host, http.path.partition("?")[0]),
         verified=_claims(attributes.metadata_context.filter_metadata),
         request_id=headers.request_id(sent, route),
+        gateway_key=call_metadata.get(KEY_HEADER, ""),
     )
+    traceparent = call_metadata.get("traceparent", "")
     message = client_requests.Message(http.method, http.host, http.path, sent, content)
     return client_requests.read(message, body, credentials, dict(route), _pool(attributes), traceparent)
 

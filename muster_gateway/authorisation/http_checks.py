@@ -4,7 +4,8 @@ Such a gateway sends the client's request with its path behind a prefix that the
 ``-`` stands for what a route does not have. A client can't choose the pool, since the gateway writes the prefix.
 
 A gateway that verifies client certificates asks at ``/authorise-mtls/NAMESPACE/POOL`` instead. There the last element of
-``x-forwarded-client-cert`` is its own. Elsewhere the header counts for nothing, since other gateways pass on what clients write.
+``x-forwarded-client-cert`` is its own, and it has to send its key. Elsewhere the header counts for nothing, since other
+gateways pass on what clients write.
 
 This is an ASGI program without a framework, which would take as much processor time as the decision. Most checks do not even
 come here: `http_connections` answers those that arrive whole.
@@ -140,6 +141,7 @@ def read(method: str, target: str, sent: Mapping[str, str], body: bodies.Body, c
         target=(method, host, path),
         is_described=prefix.removesuffix(envoy_configs.EXTENDED_SUFFIX) == envoy_configs.MTLS_PREFIX[1:],
         request_id=headers.request_id(sent, route),
+        gateway_key=sent.get(envoy_configs.KEY_HEADER, ""),
     )
     message = client_requests.Message(method, host, path + mark + query, sent, content)
     return client_requests.read(message, body, credentials, route, named, "")

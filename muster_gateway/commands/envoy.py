@@ -120,7 +120,10 @@ class _Example(help_sections.Command):
     "--client-ca",
     default="",
     metavar="FILE",
-    help="With --tls: a CA certificate. Clients must present a certificate that it signed.",
+    help=(
+        "With --tls: a CA certificate. Clients must present a certificate that it signed. Envoy then needs its API key "
+        f"in the environment variable {envoy_configs.KEY_VARIABLE}."
+    ),
 )
 @click.option(
     "--server",

@@ -90,6 +90,9 @@ RETRY_HEADER = "x-envoy-ratelimited"
 REQUEST_HEADER = "x-muster-request"
 """Envoy's own ID of a request, by which Muster recognises a retry. Clients can choose ``x-request-id``."""
 
+KEY_HEADER, KEY_VARIABLE = "x-muster-gateway-key", "MUSTER_GATEWAY_KEY"
+"""Envoy proves its identity with an API key from its environment, so that neither its configuration nor a dump has the key."""
+
 HEDGE_HEADER = "x-envoy-hedge-on-per-try-timeout"
 """Makes Envoy keep a slow attempt open beside the next. Otherwise busy replicas would start over, and never finish."""
 
@@ -460,8 +463,11 @@ def _patience(gateway: Gateway) -> str:
 
 
 def _asked_over_grpc(gateway: Gateway) -> Value:
-    hedged = {"initial_metadata": [{"key": HEDGE_HEADER, "value": "true"}]}
-    return _service("muster", CHECK_TIMEOUT) | _retries(gateway) | hedged
+    return _service("muster", CHECK_TIMEOUT) | _retries(gateway) | {"initial_metadata": _check_headers()}
+
+
+def _check_headers() -> list[Value]:
+    return [{"key": HEDGE_HEADER, "value": "true"}, {"key": KEY_HEADER, "value": f"%ENVIRONMENT({KEY_VARIABLE})%"}]
 
 
 def _asked_over_http(gateway: Gateway, pool: str) -> Value:
@@ -474,7 +480,7 @@ def _asked_over_http(gateway: Gateway, pool: str) -> Value:
             "server_uri": {"uri": "http://muster", "cluster": "muster-http", "timeout": CHECK_TIMEOUT},
             **_retries(gateway),
             "path_prefix": f"{MTLS_PREFIX if gateway.verifies_clients else HTTP_PREFIX}{EXTENDED_SUFFIX}/{pool or '-/-'}",
-            "authorization_request": {"headers_to_add": [{"key": HEDGE_HEADER, "value": "true"}]},
+            "authorization_request": {"headers_to_add": _check_headers()},
             "authorization_response": {
                 "allowed_upstream_headers": ours,
                 "allowed_client_headers_on_success": {"patterns": [{"exact": DECISION_HEADER}]},

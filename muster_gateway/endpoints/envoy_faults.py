@@ -68,6 +68,9 @@ def faults(value: Any, reads_body: bool = False) -> list[Fault]:
     open_pickers = any(part.get("failure_mode_allow") for filters in guarded for part in filters.pickers.values())
     listed += [fault for part in parts for fault in _of_cluster(part, open_pickers)]
     listed += [fault for part in parts if part.get("filters") for fault in _of_chain(part)]
+    listed += [
+        fault for filters in guarded for config in filters.authorisation.values() for fault in _keyless(config, parts)
+    ]
     return listed
 
 
@@ -193,6 +196,27 @@ def _of_authorisation(config: Part, has_tokens: bool) -> Iterator[Fault]:
     if has_tokens and VERIFIED not in (config.get("metadata_context_namespaces") or ()):
         problem = "claims of tokens that Envoy verifies don't reach the authorisation, so their callers are anonymous"
         yield Fault(config.place, problem, f"add metadata_context_namespaces: [{VERIFIED}]")
+
+
+def _keyless(config: Part, parts: list[Part]) -> Iterator[Fault]:
+    """Find an authorisation that passes on what Envoy has verified, without proof that it comes from Envoy."""
+    passes_on_identities = (
+        config.get("include_peer_certificate")
+        or VERIFIED in (config.get("metadata_context_namespaces") or ())
+        or str(config.get("http_service", "path_prefix")).startswith(envoy_configs.MTLS_PREFIX)
+        or any(part.get("require_client_certificate") for part in parts)
+    )
+    upstreams = (part.at("common_tls_context") for part in parts if type_of(part.value).endswith(".UpstreamTlsContext"))
+    has_certificate = any(
+        tls.get("tls_certificates") or tls.get("tls_certificate_sds_secret_configs") for tls in upstreams
+    )
+    over_http = "http_service", "authorization_request", "headers_to_add"
+    place = over_http if config.get("http_service") else ("grpc_service", "initial_metadata")
+    has_key = any(header.get("key") == envoy_configs.KEY_HEADER for header in config.each(*place))
+    if passes_on_identities and not (has_key or has_certificate):
+        problem = "Envoy sends no key, so Muster answers 503 to clients whose certificate or token Envoy has verified"
+        header = f'{{key: {envoy_configs.KEY_HEADER}, value: "%ENVIRONMENT({envoy_configs.KEY_VARIABLE})%"}}'
+        yield Fault((*config.place, place[0]), problem, f"add {header} to {'.'.join(place[1:])}")
 
 
 def _unread(config: Part, has_upgrades: bool) -> Iterator[Fault]:

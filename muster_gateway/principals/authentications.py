@@ -16,6 +16,8 @@ SCHEMES = ("bearer", "dpop")
 TOKEN_ERRORS = {"bad-scheme": "", "bad-proof": "invalid_dpop_proof"}
 """What OAuth calls a reason that is not ``invalid_token``. A client with another scheme has shown no token."""
 
+UNKNOWN_GATEWAY = "unknown-gateway"
+
 
 class Revocations(Protocol):
     """Reports credentials that are invalid before their expiry, such as the token of a terminated pod."""
@@ -42,18 +44,34 @@ def authenticate(store: TrustStore, credentials: Credentials, revocations: Revoc
     4. Claims of a token that the gateway has verified and removed count like that token, where no other is there.
     5. An anonymous client has none of these.
 
-    A credential that is there has to be right: no other one makes good for it.
+    A credential that is there has to be right: no other one makes good for it. Muster can't check 1 and 4 itself, because a
+    certificate and claims are public. So they count only from a caller that has proved to be a gateway.
 
     Raises
     ------
     UnknownPrincipal
     """
+    if credentials.relies_on_gateway and not store.admits_only_gateways:
+        _check_gateway_key(store, credentials.gateway_key, now)
     workload = _workload(store, credentials, now)
     try:
         return _with_token(store, credentials, revocations, workload, now)
     except UnknownPrincipal as error:
         error.token_error = TOKEN_ERRORS.get(error.reason, "invalid_token")
         raise
+
+
+def _check_gateway_key(store: TrustStore, key: str, now: float) -> None:
+    try:
+        api_keys.verify(store.gateway_keys, key, now)
+    except UnknownPrincipal as error:
+        problem = "has no valid key" if error.reason == api_keys.UNKNOWN else "has an expired key"
+        raise UnknownPrincipal(
+            UNKNOWN_GATEWAY,
+            f"the gateway passes on a client certificate or a verified token, but {problem}; run `muster-gateway "
+            "api-key NAME`, add api-key:NAME to the policy's spec.trust.gateways, and set MUSTER_GATEWAY_KEY to the "
+            "key in Envoy's environment",
+        ) from None
 
 
 def _with_token(

@@ -82,6 +82,8 @@ class Credentials:
         Claims of a token that the gateway has verified itself and not passed on.
     request_id : str
         Made by the gateway, and the same in each retry of one check; "" if the gateway makes none.
+    gateway_key : str
+        The API key by which the caller proves that it is a gateway.
     """
 
     peer: str = ""
@@ -93,6 +95,12 @@ class Credentials:
     is_described: bool = False
     verified: Mapping[str, Any] = field(default_factory=dict)
     request_id: str = field(default="", compare=False)
+    gateway_key: str = field(default="", repr=False, compare=False)
+
+    @property
+    def relies_on_gateway(self) -> bool:
+        """Return whether the client is identified by something that only the gateway has verified."""
+        return bool(self.peer or (self.is_described and self.forwarded) or (self.verified and not self.authorization))
 
 
 class UnknownPrincipal(ValueError):

@@ -117,7 +117,8 @@ class Trust(_Frozen):
     audiences : list of str
         A token has to be made out for one of them.
     gateways : list of str
-        Identities of gateways whose header ``x-forwarded-client-cert`` is believed.
+        The principals that may say who a client is: over AuthZEN, in ``x-forwarded-client-cert``, or, with an API key,
+        by passing on a certificate or token that they have verified.
     delegation_depth : int
         How many agents may act one for another.
     image_signatures : list of KeySource

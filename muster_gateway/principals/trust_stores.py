@@ -10,7 +10,7 @@ from typing import Any
 
 from cryptography import x509
 
-from muster_gateway.principals import audiences, key_sets
+from muster_gateway.principals import api_keys, audiences, key_sets
 from muster_gateway.principals.audiences import Server
 from muster_gateway.principals.principals import UnknownPrincipal
 from muster_gateway.principals.proofs import Proofs
@@ -45,6 +45,10 @@ class TrustStore:
     ----------
     proofs : Proofs
         What was verified with these keys; a new store begins without.
+    gateway_keys : mapping of str to ApiKey
+        The API keys that ``trust.gateways`` names, by digest.
+    admits_only_gateways : bool
+        Whether the servers require a gateway's client certificate, so that a gateway needs no key.
     """
 
     audiences: frozenset[str]
@@ -55,9 +59,11 @@ class TrustStore:
     proofs: Proofs = field(default_factory=Proofs)
     api_keys: Mapping[str, ApiKey] = field(default_factory=dict)
     servers: Mapping[str, Server] = field(default_factory=dict)
+    gateway_keys: Mapping[str, ApiKey] = field(default_factory=dict)
+    admits_only_gateways: bool = False
 
     @classmethod
-    def load(cls, trust: Trust, bundles: Mapping[str, Any]) -> TrustStore:
+    def load(cls, trust: Trust, bundles: Mapping[str, Any], admits_only_gateways: bool = False) -> TrustStore:
         """Join a policy and the published keys; who has none yet is known, but can prove nothing."""
         domains, issuers = {}, {}
         for domain in trust.trust_domains:
@@ -70,7 +76,9 @@ class TrustStore:
             issuers[issuer.issuer] = KnownIssuer(
                 issuer, key_sets.KeySet.load(keys, until, (None, "sig"), issuer.issuer), accepted
             )
-        gateways = frozenset(trust.gateways)
+        # No certificate may pass for a gateway by bearing the name of its key.
+        gateways = frozenset(name for name in trust.gateways if not name.startswith(api_keys.PREFIX))
+        gateway_keys = {key.sha256: key for key in trust.api_keys if api_keys.PREFIX + key.name in trust.gateways}
         by_digest = {key.sha256: key for key in trust.api_keys}
         return cls(
             frozenset(trust.audiences),
@@ -80,6 +88,8 @@ class TrustStore:
             issuers,
             api_keys=by_digest,
             servers=audiences.servers(trust),
+            gateway_keys=gateway_keys,
+            admits_only_gateways=admits_only_gateways,
         )
 
     @property

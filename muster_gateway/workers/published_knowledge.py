@@ -47,6 +47,8 @@ class PublishedKnowledge:
         None until endpoints were published.
     keys_until : float
         When the last keys are too old to count.
+    admits_only_gateways : bool
+        Whether the worker's ports require a gateway's client certificate.
     """
 
     hooks: webhooks.Webhooks
@@ -54,6 +56,7 @@ class PublishedKnowledge:
     known: knowledge.Knowledge = field(default_factory=knowledge.Knowledge)
     hints: hints.Hints | None = None
     keys_until: float = 0.0
+    admits_only_gateways: bool = False
     _bundles: Mapping[str, Any] = field(default_factory=lambda: NO_KEYS)
     _view: Mapping[str, Any] | None = None
     _remembered_tenants: frozenset[str] | None = None  # while they are unknown, every labelled pod is private
@@ -111,10 +114,8 @@ class PublishedKnowledge:
         """Recognise by the present policy and keys."""
         if self.known.policy is None:
             return
-        store, revocations = (
-            trust_stores.TrustStore.load(self.known.policy.document.spec.trust, self._bundles),
-            self.revocations,
-        )
+        trust, revocations = self.known.policy.document.spec.trust, self.revocations
+        store = trust_stores.TrustStore.load(trust, self._bundles, self.admits_only_gateways)
 
         def authenticate(credentials: Credentials, now: float) -> Principal:
             own = Revocations(revocations.used, revocations.uids, credentials.request_id)

@@ -67,7 +67,10 @@ class Worker:
         )
         hooks = webhooks.Webhooks(journal.append)
         used = used_tokens.UsedTokens(run_folder / "used-tokens")
-        published = published_knowledge.PublishedKnowledge(hooks, published_knowledge.Revocations(used))
+        tls = certificates.files(self.config)
+        published = published_knowledge.PublishedKnowledge(
+            hooks, published_knowledge.Revocations(used), admits_only_gateways=bool(tls and tls.client_ca)
+        )
         states = state_files.StateFiles(run_folder, published.listeners(), published.known.confirmed)
         states.refresh()
         served = served_requests.ServedRequests(journal, lambda: published.hints, run_folder / served_requests.SOCKET)
@@ -91,13 +94,13 @@ class Worker:
         ready = readiness.Readiness(published, journal)
         services = _Services(
             envoy_checks.Authorization(decider),
-            endpoint_hooks.ExternalProcessor(lambda: published.hints),
+            endpoint_hooks.ExternalProcessor(lambda: published.hints, published.known.receipts),
             access_logs.AccessLogs(served.served, published.known.receipts, lambda: not ready.problem, decider.paused),
             ready,
         )
         servers = [self._envoy_server(services, port, is_shared) for port, is_shared in self._ports()]
         address = self.config.host, self.config.http_port
-        web = http_programs.server(decider, address, certificates.files(self.config), [ready.route(), *hooks.routes()])
+        web = http_programs.server(decider, address, tls, [ready.route(), *hooks.routes()])
         try:
             async with asyncio.TaskGroup() as group:
                 for server in servers:

@@ -1,12 +1,14 @@
 """Each credential gets the same answer over gRPC and over HTTP: the right principal, or a refusal with its reason."""
 
 import json
+import types
 import urllib.parse
 from collections.abc import Mapping
 
 import pytest
 
 from muster_gateway.authorisation import decisions, envoy_checks, headers, http_checks
+from muster_gateway.endpoints.envoy_configs import KEY_HEADER, VERIFIED
 from muster_gateway.principals import authentications
 from muster_gateway.principals.principals import Credentials, UnknownPrincipal
 from muster_gateway.protocols.authz import authz_pb2
@@ -32,8 +34,16 @@ def described(form: Form, by: str = GATEWAY) -> str:
     return f'By={by};Hash=00;Cert="{urllib.parse.quote(people.HOME.chain(form))}"{uris}'
 
 
+async def check(decider, request: authz_pb2.CheckRequest, key: str) -> tuple[int, Mapping[str, str]]:
+    call = types.SimpleNamespace(invocation_metadata=lambda: [(KEY_HEADER, key)] if key else [])
+    answer = await envoy_checks.Authorization(decider).Check(request, call)
+    if answer.HasField("denied_response"):
+        return answer.denied_response.status.code, json.loads(answer.denied_response.body)
+    return 200, {option.header.key: option.header.value for option in answer.ok_response.headers}
+
+
 async def over_grpc(
-    decider, token: str, form: Form | None = None, header: str = "", proof: str = ""
+    decider, token: str, form: Form | None = None, header: str = "", proof: str = "", *, key: str = people.GATEWAY_KEY
 ) -> tuple[int, Mapping[str, str]]:
     request = authz_pb2.CheckRequest()
     http = request.attributes.request.http
@@ -44,14 +54,14 @@ async def over_grpc(
     if form is not None:
         request.attributes.source.principal = next(iter(form.uris), "")
         request.attributes.source.certificate = urllib.parse.quote(people.HOME.chain(form))
-    answer = await envoy_checks.Authorization(decider).Check(request, None)
-    if answer.HasField("denied_response"):
-        return answer.denied_response.status.code, json.loads(answer.denied_response.body)
-    return 200, {option.header.key: option.header.value for option in answer.ok_response.headers}
+    return await check(decider, request, key)
 
 
-async def over_http(decider, token: str, header: str = "", proof: str = "") -> tuple[int, Mapping[str, str]]:
+async def over_http(
+    decider, token: str, header: str = "", proof: str = "", key: str = people.GATEWAY_KEY
+) -> tuple[int, Mapping[str, str]]:
     sent = {"host": "models.example.org", "authorization": token, "x-forwarded-client-cert": header, "dpop": proof}
+    sent[KEY_HEADER] = key
     headers = [(name.encode(), value.encode("latin-1")) for name, value in sent.items() if value]
     path = "/authorise-mtls/-/-/v1/chat"
     scope = {"type": "http", "method": "POST", "path": path, "raw_path": path.encode(), "headers": headers}
@@ -88,7 +98,7 @@ async def answers(decider, token: str = "", form: Form | None = None, before: st
 
 def test_only_a_wrong_token_is_called_invalid() -> None:
     """Its scheme has the error; a client whose certificate is wrong gets no better token."""
-    store, pods = people.store(), people.Pods()
+    store, pods = people.store(admits_only_gateways=True), people.Pods()
     bound = dpop_proofs.token(cnf={"jkt": dpop_proofs.thumbprint(dpop_proofs.CLIENT)})
     elsewhere = dpop_proofs.proof(bound, htu="https://elsewhere.example.org/")
     for shown, errors in (
@@ -174,10 +184,46 @@ async def test_the_client_of_another_gateway_is_known_and_a_forged_one_is_not(de
 async def test_without_verified_certificates_a_description_counts_for_nothing(decider) -> None:
     """Many gateways pass on what clients write."""
     async with http_clients.client(decider) as web:
-        answer = await web.get("/authorise/-/-/", headers={"x-forwarded-client-cert": described(Form([PLANNER]))})
+        sent = {"x-forwarded-client-cert": described(Form([PLANNER])), KEY_HEADER: people.GATEWAY_KEY}
+        answer = await web.get("/authorise/-/-/", headers=sent)
         assert answer.status == 401
-        answer = await web.get("/authorise-mtls/-/-/", headers={"x-forwarded-client-cert": described(Form([PLANNER]))})
+        answer = await web.get("/authorise-mtls/-/-/", headers=sent)
         assert answer.headers["x-muster-principal"] == PLANNER
+
+
+@pytest.mark.parametrize("key", ["", "-", "sk-muster-guess", people.CLIENT_KEY, people.EXPIRED_KEY])
+async def test_only_a_gateway_may_pass_on_a_certificate_or_verified_claims(decider, key) -> None:
+    """The gateway asks first, so that a cached proof could answer the other caller."""
+    form, claims = Form([PLANNER]), authz_pb2.CheckRequest()
+    header = described(form)
+    claims.attributes.metadata_context.filter_metadata[VERIFIED].update(people.HOME.svid())
+    for ask in (
+        lambda key: over_grpc(decider, "", form, key=key),
+        lambda key: over_grpc(decider, "", Form([GATEWAY]), header, key=key),
+        lambda key: over_http(decider, "", header, key=key),
+        lambda key: check(decider, claims, key),
+    ):
+        status, said = await ask(people.GATEWAY_KEY)
+        assert (status, said["x-muster-principal"]) == (200, PLANNER)
+        status, said = await ask(key)
+        assert status == 503 and "MUSTER_GATEWAY_KEY" in said["message"] and "spec.trust.gateways" in said["message"]
+        assert decider.journal.kept[-1]["principal"]["id"] == ""
+    assert "sk-muster" not in str(decider.journal.kept)
+
+
+async def test_a_token_that_muster_verifies_itself_needs_no_key_of_the_gateway(decider) -> None:
+    token = f"Bearer {people.HOME.signer.sign(people.HOME.svid())}"
+    assert (await over_grpc(decider, token, key=""))[0] == (await over_http(decider, token, key=""))[0] == 200
+
+
+def test_a_gateway_with_a_client_certificate_needs_no_key() -> None:
+    store = people.store(admits_only_gateways=True)
+    assert authentications.authenticate(store, Credentials(peer=PLANNER), people.Pods(), NOW).id == PLANNER
+
+
+def test_a_certificate_with_the_name_of_a_key_is_no_gateway() -> None:
+    shown = Credentials(peer="api-key:envoy", forwarded=described(Form([PLANNER])))
+    assert people.refusal(shown) == "bad-spiffe-id"
 
 
 @pytest.mark.parametrize("name", ["x-api-key", "api-key", "x-goog-api-key"])

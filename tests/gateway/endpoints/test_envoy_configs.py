@@ -71,7 +71,7 @@ async def test_requests_go_where_the_hint_allows_and_others_are_incidents(tmp_pa
 
     ours, theirs = grpc.aio.server(), grpc.aio.server()
     authz_pb2_grpc.add_AuthorizationServicer_to_server(Authorization(), ours)
-    hook = endpoint_hooks.ExternalProcessor(lambda: known(models))
+    hook = endpoint_hooks.ExternalProcessor(lambda: known(models), RECEIPTS)
     ext_proc_pb2_grpc.add_ExternalProcessorServicer_to_server(hook, ours)
     access_log_pb2_grpc.add_AccessLogServiceServicer_to_server(access_logs.AccessLogs(record, RECEIPTS), ours)
     theirs.add_generic_rpc_handlers((picker.handler(),))

@@ -99,6 +99,7 @@ HEADER_SLIPS = [
         lambda config: manager(config)["common_http_protocol_options"].pop("max_connection_duration"),
         "a connection goes on after its client certificate has expired",
     ),
+    (forget("authorisation", "grpc_service", "initial_metadata"), "Envoy sends no key"),
 ]
 STREAM_SLIPS = [
     (unnamespaced("hint", "forwarding_namespaces"), "the hook for hints does not know the tenant"),

@@ -39,4 +39,4 @@ def trusting(bearer: str) -> TrustStore:
         for keys in ("bundle", "keys"):
             if keys in item:
                 item[keys] = {"file": "/nowhere"}
-    return TrustStore.load(Trust.model_validate(document), STATE)
+    return TrustStore.load(Trust.model_validate(document), STATE, admits_only_gateways=True)

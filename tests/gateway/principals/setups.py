@@ -1,10 +1,10 @@
 """One policy, its authorities, and questions to it."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from cryptography import x509
 
-from muster_gateway.principals import authentications
+from muster_gateway.principals import api_keys, authentications
 from muster_gateway.principals.principals import Credentials, Principal, UnknownPrincipal
 from muster_gateway.principals.trust_documents import Trust
 from muster_gateway.principals.trust_stores import TrustStore
@@ -14,6 +14,7 @@ HOME, OTHER = Domain("example.org"), Domain("other.example")
 CLUSTER, PEOPLE = Issuer("https://kubernetes.default.svc"), Issuer("https://login.example.org")
 GATEWAY = "spiffe://example.org/ns/gateway/sa/edge"
 PLANNER = "spiffe://example.org/ns/agents/sa/planner"
+GATEWAY_KEY, CLIENT_KEY, EXPIRED_KEY = "sk-muster-envoy", "sk-muster-client", "sk-muster-former"
 
 NOWHERE = {"file": "/nowhere"}
 TRUST = Trust.model_validate(
@@ -23,7 +24,12 @@ TRUST = Trust.model_validate(
             {"issuer": CLUSTER.name, "kind": "ServiceAccount", "keys": NOWHERE},
             {"issuer": PEOPLE.name, "kind": "User", "keys": NOWHERE, "audiences": ["agents"]},
         ],
-        "gateways": [GATEWAY],
+        "apiKeys": [
+            {"name": "envoy", "sha256": api_keys.digest(GATEWAY_KEY)},
+            {"name": "envoy", "sha256": api_keys.digest(EXPIRED_KEY), "expires": NOW - 1},
+            {"name": "client", "sha256": api_keys.digest(CLIENT_KEY)},
+        ],
+        "gateways": [GATEWAY, "api-key:envoy"],
         "delegationDepth": 2,
     }
 )
@@ -54,12 +60,13 @@ def certificate(chain: str) -> x509.Certificate:
     return x509.load_pem_x509_certificates(chain.encode())[0]
 
 
-def store() -> TrustStore:
-    return TrustStore.load(TRUST, STATE)
+def store(admits_only_gateways: bool = False) -> TrustStore:
+    return TrustStore.load(TRUST, STATE, admits_only_gateways)
 
 
 def principal(credentials: Credentials, now: float = NOW, pods: Pods | None = None) -> Principal:
-    return authentications.authenticate(store(), credentials, pods or Pods(), now)
+    """Return who is behind credentials that the gateway passes on."""
+    return authentications.authenticate(store(), replace(credentials, gateway_key=GATEWAY_KEY), pods or Pods(), now)
 
 
 def refusal(credentials: Credentials, now: float = NOW, pods: Pods | None = None) -> str:

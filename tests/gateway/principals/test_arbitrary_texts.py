@@ -11,7 +11,7 @@ from tests.gateway.principals import authorities
 from tests.gateway.principals.authorities import NOW, Form
 from tests.gateway.principals.setups import CLUSTER, GATEWAY, HOME, PEOPLE, PLANNER, Pods, store
 
-KNOWN = store()
+KNOWN = store(admits_only_gateways=True)
 CHAIN = HOME.chain(Form([PLANNER]))
 RIGHT = [issuer.signer.sign(claims) for issuer, claims in ((PEOPLE, PEOPLE.user()), (CLUSTER, CLUSTER.account()))]
 FORWARDED = f'By={GATEWAY};Hash=00;Subject="O=a";URI={PLANNER}'

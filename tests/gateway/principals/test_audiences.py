@@ -25,7 +25,10 @@ def opened(shown: dict, accepted=OPENS) -> set[str]:
     """Try all addresses with one store, which caches the token's proof."""
     update = {"audiences": list(accepted), "gateway_audiences": ["https://ids.test/gateway"]}
     update["issuers"] = [each.model_copy(update={"audiences": []}) for each in setups.TRUST.issuers]
-    store, found = TrustStore.load(setups.TRUST.model_copy(update=update), setups.STATE), set()
+    store, found = (
+        TrustStore.load(setups.TRUST.model_copy(update=update), setups.STATE, admits_only_gateways=True),
+        set(),
+    )
     for address in sorted(ALL):
         host, _, path = address.partition("/")
         try:

@@ -202,7 +202,7 @@ def test_a_trust_domain_without_certificates_proves_no_chain() -> None:
     state = {"trustDomains": {HOME.name: {"keys": [HOME.signer.published("jwt-svid")], "until": NOW}}}
     with pytest.raises(UnknownPrincipal, match="no certificates in its bundle"):
         shown = through_gateway(element(PLANNER, HOME.chain(AS_PLANNER)))
-        authentications.authenticate(TrustStore.load(TRUST, state), shown, Pods(), NOW)
+        authentications.authenticate(TrustStore.load(TRUST, state, admits_only_gateways=True), shown, Pods(), NOW)
 
 
 def test_clocks_may_be_a_minute_apart_for_chains_too() -> None:
@@ -211,7 +211,7 @@ def test_clocks_may_be_a_minute_apart_for_chains_too() -> None:
 
 
 def test_a_remembered_certificate_is_refused_once_it_has_expired() -> None:
-    known, credentials = store(), shown(dataclasses.replace(AS_PLANNER, ends=NOW + 10))
+    known, credentials = store(admits_only_gateways=True), shown(dataclasses.replace(AS_PLANNER, ends=NOW + 10))
     authentications.authenticate(known, credentials, Pods(), NOW)
     with pytest.raises(UnknownPrincipal, match="expired"):
         authentications.authenticate(known, credentials, Pods(), NOW + 71)
@@ -221,7 +221,7 @@ def test_a_remembered_certificate_is_refused_once_it_has_expired() -> None:
     "shown", [Credentials(peer=PLANNER), through_gateway(element(PLANNER))], ids=["peer", "forwarded"]
 )
 def test_what_was_remembered_of_a_certificate_proves_nothing_as_another_credential(shown: Credentials) -> None:
-    known = store()
+    known = store(admits_only_gateways=True)
     authentications.authenticate(known, shown, Pods(), NOW)
     for text in (f"{shown.peer}\n", shown.forwarded):
         for forged in (Credentials(authorization=text), through_gateway(text)):

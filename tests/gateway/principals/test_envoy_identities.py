@@ -135,7 +135,9 @@ async def edge(folder: Path, domain: Domain, seen: Seen) -> AsyncIterator[aiohtt
 
 async def test_envoys_words_for_a_certificate_are_understood(tmp_path: Path) -> None:
     domain, seen = Domain("example.org", now=time.time()), Seen()
-    store = TrustStore.load(TRUST, {"trustDomains": {domain.name: domain.state(domain.now + 60)}})
+    store = TrustStore.load(
+        TRUST, {"trustDomains": {domain.name: domain.state(domain.now + 60)}}, admits_only_gateways=True
+    )
 
     def principal(**shown: str) -> Principal:
         return authentications.authenticate(store, Credentials(**shown), Pods(), domain.now)

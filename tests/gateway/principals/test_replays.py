@@ -24,7 +24,9 @@ ADA = "https://login.example.org#ada"
 def answer(shown: Credentials, pods: Pods | None = None, known: TrustStore | None = None, now: float = NOW) -> str:
     """Return who is recognised, or the reason why nobody is."""
     try:
-        return authentications.authenticate(known or setups.store(), shown, pods or Pods(), now).id
+        return authentications.authenticate(
+            known or setups.store(admits_only_gateways=True), shown, pods or Pods(), now
+        ).id
     except UnknownPrincipal as error:
         return error.reason
 
