@@ -17,6 +17,7 @@ spec:
       labels:
         app.kubernetes.io/name: muster-scheduler
       annotations:
+        muster.dev/secret-paths: "true"
         prometheus.io/port: "9444"
         prometheus.io/scheme: https
         prometheus.io/scrape: "true"

@@ -217,11 +217,11 @@ rules:
   - apiGroups: [""]
     resources: [pods/status]
     verbs: [patch]
-  # The leader probes the webhook only if it is registered.
+  # The scheduler keeps a secret in the path of each of its webhooks, and their caBundle if it makes the certificates.
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations]
     resourceNames: [muster-scheduler]
-    verbs: [get]
+    verbs: [get, patch]
   # Pods are evicted as by kubectl drain. Of equal gangs the one leaves that breaks the fewest PodDisruptionBudgets.
   - apiGroups: [""]
     resources: [pods/eviction]

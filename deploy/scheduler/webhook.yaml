@@ -12,6 +12,9 @@ metadata:
   annotations:
     # AKS would write into namespaceSelector, and Helm's next upgrade would stop at the conflict. kube-system is left out below.
     admissions.enforcer/disabled: "true"
+    # The scheduler appends a secret to each path, so that only the API server can call it. Keep `failurePolicy: Ignore`:
+    # with `Fail`, the API server would show the path to the user whenever a call fails.
+    muster.dev/secret-paths: "true"
     cert-manager.io/inject-ca-from: muster-system/muster-scheduler
 webhooks:
 - name: placement.muster.dev

@@ -24,6 +24,8 @@ APPROVALS_PATH = "/admission/validate-approvals"
 SERVICE = "muster-gateway"
 NAMESPACE = "muster-system"
 TIMEOUT_S = 5
+NEVER = "false"
+"""The condition of requirements that apply to no namespace."""
 
 CREATED = {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}
 CHANGED = [
@@ -300,7 +302,7 @@ def _applies(required: Sequence[Requirements]) -> str:
 
 def _is_in(required: Sequence[Requirements]) -> str:
     namespaces = [namespace for item in required for namespace in item.namespaces]
-    return _matches("request.namespace", gpu_requirements.any_of(namespaces)) if namespaces else "false"
+    return _matches("request.namespace", gpu_requirements.any_of(namespaces)) if namespaces else NEVER
 
 
 def _sandbox(item: Requirements) -> str:

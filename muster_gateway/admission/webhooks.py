@@ -16,7 +16,7 @@ from muster_gateway.admission import api_server_policies, approval_answers, gpu_
 from muster_gateway.admission.pods import Pod
 from muster_gateway.admission.reviews import ReviewRequest
 from muster_gateway.policies.compiled_policies import CompiledPolicy
-from scheduler.common.http import admission_review, extender_messages, request_bodies
+from scheduler.common.http import admission_review, extender_messages, registered_paths, request_bodies
 from scheduler.core.model import names
 
 
@@ -47,12 +47,15 @@ class Webhooks:
         None until the first one was read.
     selectors : mapping
         The labels that each InferencePool selects.
+    registered : RegisteredPaths or None
+        The only paths at which they answer. None without an API server.
     """
 
     append: Callable[[Mapping[str, Any]], Awaitable[None]]
     signatures: Signatures = field(default_factory=NoSignatures)
     policy: CompiledPolicy | None = None
     selectors: pool_members.Selectors = field(default_factory=dict)
+    registered: registered_paths.RegisteredPaths | None = None
 
     def load(self, published: Mapping[str, Any]) -> None:
         """Take over the pools of topic ``endpoints``."""
@@ -82,6 +85,8 @@ class Webhooks:
         self, request: Request, decide: Callable[[ReviewRequest, CompiledPolicy], Awaitable[bytes]]
     ) -> Response:
         """Answer a review. Any status but 200 means that the webhook failed, and its registration says what follows."""
+        if self.registered is not None and not await self.registered.includes(request.scope["path"]):
+            return PlainTextResponse(registered_paths.REFUSAL, 403)
         if self.policy is None:
             return PlainTextResponse("no policy was read yet", 503)
         try:

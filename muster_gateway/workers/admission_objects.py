@@ -17,6 +17,7 @@ import structlog
 
 from muster_gateway.admission import api_server_policies
 from muster_gateway.policies.policy_documents import GatewayPolicy
+from muster_gateway.workers import certificates
 from scheduler.common.admission_names import APPROVALS, POOLS, REQUIREMENTS
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict
@@ -102,6 +103,18 @@ class AdmissionObjects:
                     if name == REQUIREMENTS or name.startswith(POOLS) or (kind, name) == (WEBHOOK, APPROVALS):
                         present[kind, name] = item
         return present
+
+
+async def read_called_webhooks(api: client.Client) -> list[JsonDict]:
+    """Return the gateway's registered webhooks, except one whose condition matches no pod because nothing is required."""
+    reads = (api.get(paths.of(paths.ADMISSION, plural, name=name)) for plural, name in certificates.WEBHOOKS)
+    configurations = await asyncio.gather(*map(errors.ignore_not_found, reads))
+    return [
+        hook
+        for configuration in filter(None, configurations)
+        for hook in configuration.get("webhooks") or ()
+        if all(condition["expression"] != api_server_policies.NEVER for condition in hook.get("matchConditions") or ())
+    ]
 
 
 def _wanted(policy: GatewayPolicy, namespace: str, present: Objects) -> Objects:

@@ -5,6 +5,7 @@ gateway that knows them all share out its checks.
 """
 
 import asyncio
+import functools
 import gc
 import os
 import sys
@@ -29,6 +30,7 @@ from muster_gateway.protocols.access_log import access_log_pb2_grpc
 from muster_gateway.protocols.authz import authz_pb2_grpc
 from muster_gateway.protocols.ext_proc import ext_proc_pb2_grpc
 from muster_gateway.workers import (
+    admission_objects,
     approval_counts,
     certificates,
     key_requests,
@@ -39,6 +41,8 @@ from muster_gateway.workers import (
     tickets,
 )
 from scheduler.common import tasks
+from scheduler.common.apiserver import client
+from scheduler.common.http import registered_paths
 from scheduler.common.telemetry import logs
 
 REFRESH_S = 0.1
@@ -54,10 +58,11 @@ log = structlog.get_logger()
 
 @dataclass(slots=True, eq=False)
 class Worker:
-    """A worker process."""
+    """A worker process. It has no `api` if a file stands for the API server."""
 
     config: Config
     number: int
+    api: client.Client | None
 
     async def run(self) -> None:
         """Answer until cancelled."""
@@ -65,7 +70,7 @@ class Worker:
         journal = journals.Journal.open(
             Path(self.config.audit), f"worker-{self.number}", durable=self.config.audit_flush
         )
-        hooks = webhooks.Webhooks(journal.append)
+        hooks = webhooks.Webhooks(journal.append, registered=self._webhook_paths())
         used = used_tokens.UsedTokens(run_folder / "used-tokens")
         tls = certificates.files(self.config)
         published = published_knowledge.PublishedKnowledge(
@@ -119,6 +124,11 @@ class Worker:
             await asyncio.gather(*(server.stop(GRACE_S) for server in servers))
             await served.finish()
             journal.close()
+
+    def _webhook_paths(self) -> registered_paths.RegisteredPaths | None:
+        if self.api is None:
+            return None
+        return registered_paths.RegisteredPaths(functools.partial(admission_objects.read_called_webhooks, self.api))
 
     def _approval_uses(self, run_folder: Path) -> approval_uses.Uses:
         if self.config.cluster_file:
@@ -177,11 +187,19 @@ async def _until_left_alone(task: asyncio.Task[None]) -> None:
     task.cancel()
 
 
+async def _run_connected(config: Config, number: int) -> None:
+    if config.cluster_file:
+        await Worker(config, number, None).run()
+        return
+    async with await client.Client.connect(Path(config.kubeconfig) if config.kubeconfig else None) as api:
+        await Worker(config, number, api).run()
+
+
 async def main(values: Mapping[str, Any], number: int) -> None:
     """Run a worker until SIGTERM, or until its keeper has ended."""
     config = Config.model_validate(values)
     logs.to_stderr(config.log_level)
-    task = asyncio.create_task(Worker(config, number).run(), name="worker")
+    task = asyncio.create_task(_run_connected(config, number), name="worker")
     watch = asyncio.create_task(_until_left_alone(task))
     try:
         await tasks.run_until_stopped(task)

@@ -35,11 +35,13 @@ async def running(files: certificates.Files, **settings: str) -> AsyncIterator[t
         tls_key=str(files.key),
         **settings,
     )
-    webs = app.Scheduler(known, client.Client(access.Access("http://127.0.0.1:1")), "test").webs()
+    api = client.Client(access.Access("http://127.0.0.1:1"))
+    webs = app.Scheduler(known, api, "test").webs()
     tasks = [asyncio.create_task(web.serve()) for web in webs]
     try:
         await until(lambda: all(web.started for web in webs))
-        yield f"https://127.0.0.1:{first}", f"https://127.0.0.1:{second}"
+        async with api:
+            yield f"https://127.0.0.1:{first}", f"https://127.0.0.1:{second}"
     finally:
         for web in webs:
             web.should_exit = True
@@ -65,7 +67,7 @@ def shown(files: certificates.Files, own: certificates.Files | None = None) -> s
     return context
 
 
-async def test_who_has_no_certificate_gets_the_webhook_and_never_the_extender(tmp_path: Path) -> None:
+async def test_who_has_no_certificate_gets_the_probes_and_never_the_extender(tmp_path: Path) -> None:
     files = certificates.write(tmp_path)
     asked = given.body(["n0"])
     async with running(files, client_ca=str(files.authority)) as (extender, hook):
@@ -76,7 +78,7 @@ async def test_who_has_no_certificate_gets_the_webhook_and_never_the_extender(tm
         assert await status(hook + "/healthz", stranger) == 200
         assert await status(hook + "/readyz", stranger) == 503, "nothing is synced"
         assert await status(hook + "/metrics", stranger) == 200
-        assert await status(hook + "/mutate-pods", stranger, b"{") == 400
+        assert await status(hook + "/mutate-pods", stranger, b"{") == 403, "no such path is registered"
         for verb in VERBS:
             assert await status(f"{hook}/{verb}", shown(files), asked) == 404, "not even with a certificate"
             assert await status(f"{extender}/{verb}", shown(files), asked) == 503, "nothing is synced"

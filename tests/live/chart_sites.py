@@ -46,6 +46,7 @@ class ChartSite(sites.Site):
         """Point the chart's webhooks at the process."""
         installed = self._installed("mutatingwebhookconfiguration")
         [changed] = webhooks.by_url([installed], self.webhook_port, self.home.authority.ca.read_bytes())
+        del changed["metadata"]["resourceVersion"]  # the scheduler may add its secrets meanwhile
         self.home.kubectl("replace", "-f", "-", stdin=json.dumps(changed))
 
     def _installed(self, kind: str) -> JsonDict:

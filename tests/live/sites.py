@@ -20,8 +20,10 @@ from typing import Any
 import yaml
 from prometheus_client import parser, samples
 
-from scheduler.common.apiserver import client
+from scheduler.common.apiserver import client, paths
 from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.common.http import registered_paths
+from scheduler.endpoints.webhook import webhook
 from tests.support import live
 from tests.testbed import clusters
 from tests.testbed.controllers import jobset, kueue, lws, manifests, webhooks
@@ -142,6 +144,15 @@ class Site:
         with urllib.request.urlopen(request, timeout=5, context=tls) as answer:
             text: str = answer.read().decode()
         return text
+
+    async def secret_path(self, api: client.Client) -> str:
+        """Wait until the webhook for pods has its secret, and return its path."""
+        async with asyncio.timeout(READY_S):
+            while True:
+                configuration = await api.get(paths.of(paths.ADMISSION, "mutatingwebhookconfigurations", name=NAME))
+                if (path := registered_paths.path_of(configuration["webhooks"][0])) != webhook.PATH:
+                    return path
+                await asyncio.sleep(0.5)
 
     def metrics(self) -> list[samples.Sample]:
         """Return what Muster counts and measures, sample by sample."""

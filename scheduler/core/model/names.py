@@ -474,6 +474,16 @@ Set by: Muster
 Values: the name of a GangPlacement in the pod's namespace
 """
 
+SECRET_PATHS = "muster.dev/secret-paths"
+"""If the webhook configuration and all pods of the scheduler have this annotation, the scheduler appends a secret to the
+path of each webhook, so that only the API server can call it.
+
+Kind: annotation
+Object: the scheduler's MutatingWebhookConfiguration and pods
+Set by: Muster
+Values: `true`
+"""
+
 WEBHOOK_ANSWERED = "muster.dev/webhook-answered"
 """The leader tests the webhook with a dry run, and the webhook answers by adding this annotation. It is never stored.
 

@@ -1,7 +1,7 @@
 """The HTTP routes and metrics of Muster's admission webhooks."""
 
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass
 
 import prometheus_client
@@ -10,7 +10,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.common.http import admission_review, extender_messages, request_bodies
+from scheduler.common.http import admission_review, extender_messages, registered_paths, request_bodies
 from scheduler.endpoints import server
 from scheduler.endpoints.webhook import admission, bypass_review, document_review, owner_review, scheduler_review
 
@@ -31,7 +31,7 @@ type Admitted = Callable[[str, str, float, Mapping[str, str]], None]
 
 @dataclass(frozen=True, slots=True)
 class Webhook:
-    """Serves the API server's AdmissionReviews from the cluster cache."""
+    """Serves the API server's AdmissionReviews from the cluster cache. With `registered`, it answers only at those paths."""
 
     lookup: admission.ClusterLookup
     seconds: prometheus_client.Histogram
@@ -41,6 +41,7 @@ class Webhook:
     admitted: Admitted = lambda *_: None
     documents: Callable[[], document_review.Present | None] = lambda: None
     may_suspend: Callable[[], bool] = lambda: False
+    registered: registered_paths.RegisteredPaths | None = None
 
     @classmethod
     def new(
@@ -73,14 +74,17 @@ class Webhook:
 
     def route(self) -> Route:
         """Return the route of the webhook that gates pods."""
-        return Route(PATH, self.mutate_pods, methods=["POST"])
+        return _route(PATH, self.mutate_pods)
 
     def routes(self) -> tuple[Route, ...]:
         """Return the routes of all webhooks."""
-        marks = Route(MARK_PATH, self.mark_pods, methods=["POST"])
-        owners = Route(OWNERS_PATH, self.review_owners, methods=["POST"])
-        documents = Route(DOCUMENTS_PATH, self.review_documents, methods=["POST"])
-        return self.route(), marks, owners, documents, Route(BYPASSES_PATH, self.review_bypasses, methods=["POST"])
+        return (
+            self.route(),
+            _route(MARK_PATH, self.mark_pods),
+            _route(OWNERS_PATH, self.review_owners),
+            _route(DOCUMENTS_PATH, self.review_documents),
+            _route(BYPASSES_PATH, self.review_bypasses),
+        )
 
     async def mutate_pods(self, request: Request) -> Response:
         """Gate the pods of managed namespaces that request Muster's devices."""
@@ -106,6 +110,8 @@ class Webhook:
         """Serve an AdmissionReview through `decide`, and record metrics and traces. A malformed review gets a 400."""
         if _is_proxied(request):
             return self._refuse("reviews are not accepted through the API server's proxy")
+        if self.registered is not None and not await self.registered.includes(request.scope["path"]):
+            return self._refuse(registered_paths.REFUSAL, 403)
         try:
             body = await request_bodies.read(request, admission_review.MAX_BYTES)
             begin, came = time.perf_counter(), time.monotonic()
@@ -126,15 +132,19 @@ class Webhook:
     def _warn(self, spec: JsonObject) -> Iterator[str]:
         return scheduler_review.warnings(self.documents(), spec)
 
-    def _refuse(self, problem: str) -> Response:
-        self.answers.labels("400").inc()
-        return server.error_response(400, problem)
+    def _refuse(self, problem: str, status: int = 400) -> Response:
+        self.answers.labels(str(status)).inc()
+        return server.error_response(status, problem)
+
+
+def _route(path: str, handler: Callable[[Request], Awaitable[Response]]) -> Route:
+    return Route(path + "{secret:path}", handler, methods=["POST"])
 
 
 def _is_proxied(request: Request) -> bool:
     """Return whether a user has sent a request through the API server's proxy, which no NetworkPolicy can keep out.
 
-    Whoever may use `kubectl muster` can do that, and the answer would tell about other teams' objects. The proxy sets
+    Whoever may use `kubectl muster` can do that, also during an upgrade, when the paths have no secret. The proxy sets
     this header on all requests but those that ask for a protocol upgrade.
     """
     upgrades = any("upgrade" in each.lower() for each in request.headers.getlist("connection"))

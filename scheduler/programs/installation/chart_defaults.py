@@ -49,7 +49,6 @@ def runs_driver(labels: Mapping[str, str]) -> bool:
 def cluster_objects(version: str, driver: bool, taint_rules: bool, kueue: bool) -> dict[str, list[str]]:
     """Return the names of the cluster-scoped objects by kind, for a server with or without DeviceTaintRules and Kueue."""
     roles = [
-        "muster-certificates",
         "muster-observer",
         "muster-reader",
         "muster-scheduler",

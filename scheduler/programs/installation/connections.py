@@ -166,6 +166,9 @@ async def _webhook(installation: Installation, _now: datetime.datetime) -> Findi
             "NetworkPolicies"
         )
         return Finding("gate", "fail", f"the API server cannot reach the webhook: {error.message}", remedy)
+    if names.SECRET_PATHS not in (configuration["metadata"].get("annotations") or {}):
+        remedy = "apply deploy/scheduler/webhook.yaml of this release"
+        return Finding("gate", "warn", "the webhook's configuration is outdated, so it answers any caller", remedy)
     return Finding("gate", "ok", "the API server reaches the webhook and trusts it")
 
 

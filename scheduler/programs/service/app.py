@@ -42,6 +42,7 @@ from scheduler.programs.service.replica import (
     memory_uses,
     servers,
     terms,
+    webhook_secrets,
 )
 from scheduler.programs.service.tracing import context, startup
 
@@ -95,6 +96,7 @@ class Scheduler:
     _standby: control_loop.ControlLoop | None = field(default=None, init=False)
     _live_until: float = field(default=-math.inf, init=False)
     _mounted: files.Files = field(init=False)
+    _webhook_secrets: webhook_secrets.WebhookSecrets | None = field(default=None, init=False)
     errors: defects.Defects = field(default_factory=defects.Defects, init=False)
 
     def __post_init__(self) -> None:
@@ -105,6 +107,8 @@ class Scheduler:
         self._answers = extender_answers.ExtenderAnswers(lambda: self.loop)
         self._latest = fenced_client.always_confirm_latest_term
         self._mounted = files.Files.of(dict(self.config))
+        if self.config.tls_certificate:  # The API server calls no webhook over plain HTTP.
+            self._webhook_secrets = webhook_secrets.WebhookSecrets(self.api, self.config.namespace, self.config.service)
 
     async def run(self) -> None:
         """Run the HTTP servers and take part in leader election until cancelled."""
@@ -112,6 +116,7 @@ class Scheduler:
         webs = self.webs()
         async with asyncio.TaskGroup() as group:
             serving = [group.create_task(web.serve(), name="server") for web in webs]
+            keeper = group.create_task(self._keep_webhook_secrets(), name="webhook secrets")
             try:
                 if self.config.leader_elect:
                     async with self._candidate() as candidate:
@@ -121,11 +126,16 @@ class Scheduler:
                     while True:
                         await self._term(1)
             finally:
+                keeper.cancel()
                 for web in webs:
                     web.should_exit = True
                 await asyncio.gather(*serving, return_exceptions=True)
                 if self.tracing is not None:
                     await self.tracing.close()
+
+    async def _keep_webhook_secrets(self) -> None:
+        if self._webhook_secrets is not None:
+            await self.errors.keep_running("webhook secrets", self._webhook_secrets.keep)
 
     @contextlib.asynccontextmanager
     async def _candidate(self) -> AsyncIterator[elections.Candidate]:
@@ -148,8 +158,9 @@ class Scheduler:
             self.past,
             memory_uses.MemoryUses(self.config.prometheus, secret_folder=self.config.prometheus_secret_folder),
         ).routes()
+        hooks = None if self._webhook_secrets is None else self._webhook_secrets.registered
         served = servers.Served(
-            self.decisions, self.cache, explanations, self._catch_up, self.present, self._changes_role
+            self.decisions, self.cache, explanations, self._catch_up, self.present, self._changes_role, hooks
         )
         return servers.new(self.config, self.api, served, self.meters.registry, self.tracing)
 

@@ -11,9 +11,11 @@ from typing import Any
 
 import pytest
 
-from scheduler.common.apiserver import errors
+from scheduler.common.apiserver import errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.core.model import names
+from scheduler.endpoints.webhook import webhook
+from tests.endpoints.webhook import reviews
 from tests.live import sites, teams, work
 from tests.support import live
 
@@ -210,7 +212,7 @@ def ask(site: sites.Site, port: int, path: str, body: bytes, length: int | None 
         connection.close()
 
 
-VERBS, REVIEW = ("/filter", "/prioritize", "/preempt"), "/mutate-pods"
+VERBS = "/filter", "/prioritize", "/preempt"
 DEEP = 1_000_000
 """Python limits recursion by the size of the stack, and 8 MiB of it hold over 200,000 levels."""
 MALFORMED = {
@@ -225,13 +227,30 @@ MALFORMED = {
 
 async def test_bodies_that_nobody_can_read_are_a_400(unharmed: teams.Team) -> None:
     site = unharmed.site
-    for path in (*VERBS, REVIEW):
-        port = site.webhook_port if path == REVIEW else site.port
+    review = await site.secret_path(unharmed.api)
+    for path in (*VERBS, review):
+        port = site.webhook_port if path == review else site.port
         for name, body in MALFORMED.items():
             status, answer = ask(site, port, path, body)
             assert (status, answer["Error"][:5]) == (400, "body:"), f"{path} {name}: {answer}"
         status, answer = ask(site, port, path, b"", length=1 << 40)
         assert (status, answer["Error"].partition(" is")[0]) == (400, f"body of {1 << 40} bytes"), path
+
+
+@pytest.mark.regression
+async def test_the_webhook_answers_the_api_server_and_nobody_else(unharmed: teams.Team) -> None:
+    site, review = unharmed.site, reviews.body(reviews.pod())
+    secret = (await site.secret_path(unharmed.api)).rpartition("/")[2]
+
+    async def is_refused() -> bool:
+        return ask(site, site.webhook_port, webhook.PATH, review)[0] == 403
+
+    await unharmed.until(is_refused)
+    probe = {"apiVersion": "v1", "kind": "Pod"} | live.on_plugin(live.pod("probe", gated=False), 1)
+    admitted = await unharmed.api.create(paths.of("v1", "pods", unharmed.name), probe, dryRun="All")
+    assert names.DECISION in admitted["metadata"]["annotations"]
+    shown = [site.get("/metrics"), site.home.parts.parts[sites.NAME].log.read_text(), json.dumps(admitted)]
+    assert not any(secret in text for text in (*shown, site.home.kubectl("get", "events", "-A", "-o", "json")))
 
 
 async def test_nodes_that_nobody_knows_are_refused_one_by_one(unharmed: teams.Team) -> None:

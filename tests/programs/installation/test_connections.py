@@ -79,6 +79,21 @@ async def test_a_webhook_without_authority_is_named(api):
     assert finding.verdict == "fail" and "placement.muster.dev" in finding.observation
 
 
+@pytest.mark.parametrize(("annotations", "verdict"), [({}, "warn"), ({names.SECRET_PATHS: "true"}, "ok")])
+async def test_a_webhook_configuration_of_a_former_release_is_reported(api, monkeypatch, annotations, verdict):
+    service = {"namespace": SPACE, "name": NAME, "path": "/mutate-pods/0123"}
+    hook = {"name": "placement.muster.dev", "clientConfig": {"service": service, "caBundle": "YQ=="}}
+    await api.create(HOOKS, {"metadata": {"name": NAME, "annotations": annotations}, "webhooks": [hook]})
+    request = api.request
+
+    async def with_proxy(method, path, *more, **named):
+        return b"ok" if "/proxy/" in path else await request(method, path, *more, **named)
+
+    monkeypatch.setattr(api, "request", with_proxy)
+    finding = (await verdicts(api))["gate"]
+    assert finding.verdict == verdict and "0123" not in str(finding)
+
+
 async def test_managed_namespaces_are_listed(api):
     await api.create("/api/v1/namespaces", {"metadata": {"name": "ml", "labels": {names.MANAGED: "true"}}})
     assert (await verdicts(api))["namespaces"].observation == "ml"

@@ -47,6 +47,11 @@ rules:
     resources: [validatingadmissionpolicies, validatingwebhookconfigurations]
     resourceNames: [muster-gateway-requirements]
     verbs: [patch]
+  # A webhook answers only while it is registered.
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations]
+    resourceNames: [muster-serving-pools, muster-gateway-requirements, muster-gateway-approvals]
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -110,7 +115,7 @@ rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations]
     resourceNames: [muster-serving-pools, muster-gateway-requirements, muster-gateway-approvals]
-    verbs: [get, patch]
+    verbs: [patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

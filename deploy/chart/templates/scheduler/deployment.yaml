@@ -23,8 +23,9 @@ spec:
     metadata:
       labels:
         {{- include "muster.podLabels" (list . "muster-scheduler") | nindent 8 }}
-      {{- $scraped := dict "prometheus.io/scrape" "true" "prometheus.io/scheme" "https" "prometheus.io/port" ($port | toString) }}
-      annotations: {{- include "muster.podAnnotations" (list . $scraped) | nindent 8 }}
+      {{- $annotations := dict "prometheus.io/scrape" "true" "prometheus.io/scheme" "https" "prometheus.io/port" ($port | toString) }}
+      {{- $_ := set $annotations "muster.dev/secret-paths" "true" }}
+      annotations: {{- include "muster.podAnnotations" (list . $annotations) | nindent 8 }}
     spec:
       serviceAccountName: muster-scheduler
       {{- with include "muster.pullSecrets" . }}{{ . | trim | nindent 6 }}{{ end }}

@@ -1,6 +1,6 @@
 {{- if and (include "muster.schedules" .) (eq .Values.certificates.source "muster") }}
-# Empty: the scheduler fills it, renews what is in it, and has the API server trust it. It may do that to these two objects
-# only. A right to create can't be given for one name, so the Secret comes with the chart.
+# Empty: the scheduler fills it, renews what is in it, and has the API server trust it. It may read no other Secret.
+# A right to create can't be given for one name, so the Secret comes with the chart.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -25,24 +25,6 @@ metadata:
   name: muster-certificates
   namespace: {{ .Release.Namespace }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: muster-certificates}
-subjects:
-  - {kind: ServiceAccount, namespace: {{ .Release.Namespace }}, name: muster-scheduler}
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRole
-metadata:
-  name: muster-certificates
-rules:
-  - apiGroups: [admissionregistration.k8s.io]
-    resources: [mutatingwebhookconfigurations]
-    resourceNames: [muster-scheduler]
-    verbs: [get, patch]
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRoleBinding
-metadata:
-  name: muster-certificates
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: muster-certificates}
 subjects:
   - {kind: ServiceAccount, namespace: {{ .Release.Namespace }}, name: muster-scheduler}
 {{- end }}

@@ -13,6 +13,9 @@ metadata:
   annotations:
     # AKS would write into namespaceSelector, and Helm's next upgrade would stop at the conflict. kube-system is left out below.
     admissions.enforcer/disabled: "true"
+    # The scheduler appends a secret to each path, so that only the API server can call it. Keep `failurePolicy: Ignore`:
+    # with `Fail`, the API server would show the path to the user whenever a call fails.
+    muster.dev/secret-paths: "true"
     {{- if eq .Values.certificates.source "cert-manager" }}
     cert-manager.io/inject-ca-from: {{ .Release.Namespace }}/muster-scheduler
     {{- end }}

@@ -11,7 +11,7 @@ import uvicorn
 from starlette import middleware
 
 from scheduler.common.apiserver import client, token_reviews
-from scheduler.common.http import problems, tls
+from scheduler.common.http import problems, registered_paths, tls
 from scheduler.common.telemetry import metric_access
 from scheduler.endpoints import server
 from scheduler.endpoints.extender import extenders
@@ -47,6 +47,8 @@ class Served:
         Returns the running control loop, if any.
     changes_role : callable
         Returns whether the replica is between two terms.
+    webhook_paths : RegisteredPaths or None
+        The only paths at which the webhooks answer.
     """
 
     decisions: Callable[[], extenders.Decisions | None]
@@ -55,6 +57,7 @@ class Served:
     catch_up: Callable[[], Awaitable[None]] | None = None
     loop: Callable[[], control_loop.ControlLoop | None] = lambda: None
     changes_role: Callable[[], bool] = lambda: False
+    webhook_paths: registered_paths.RegisteredPaths | None = None
 
     def documents(self) -> document_review.Present | None:
         """Return the loop and the active configuration against which the webhook validates muster.dev objects, or None."""
@@ -94,6 +97,7 @@ def new(
         webhook.Webhook.new(lookup, metrics.registry, *traced),
         documents=served.documents,
         may_suspend=lookup.may_suspend,
+        registered=served.webhook_paths,
     ).routes()
     explained = tuple(served.explanations)
     face = server.Routes(
