@@ -18,6 +18,13 @@ apiVersion: gateway.envoyproxy.io/v1alpha1
 kind: EnvoyProxy
 metadata: {name: agents, namespace: ml}
 spec:
+  # Envoy needs a key if it verifies client certificates or tokens; see docs/reference/gateway-identity.md.
+  # provider:
+  #   type: Kubernetes
+  #   kubernetes:
+  #     envoyDeployment:
+  #       container:
+  #         env: [{name: MUSTER_GATEWAY_KEY, valueFrom: {secretKeyRef: {name: muster-gateway-key, key: key}}}]
   telemetry:
     accessLog:
       settings:
@@ -291,7 +298,10 @@ spec:
         value: &muster
           envoy_grpc: {cluster_name: securitypolicy/ml/agents/extauth/0, authority: muster-gateway.muster-system.svc}
           timeout: 30s
-          initial_metadata: [{key: x-envoy-hedge-on-per-try-timeout, value: "true"}]
+          initial_metadata:
+            - {key: x-envoy-hedge-on-per-try-timeout, value: "true"}
+            # With the key in the EnvoyProxy above:
+            # - {key: x-muster-gateway-key, value: "%ENVIRONMENT(MUSTER_GATEWAY_KEY)%"}
           retry_policy:
             retry_on: connect-failure,refused-stream,reset,retriable-4xx,envoy-ratelimited
             num_retries: 3

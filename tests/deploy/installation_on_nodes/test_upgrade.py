@@ -20,6 +20,7 @@ import pytest
 
 from scheduler.common.apiserver import client
 from scheduler.core.model import names
+from scheduler.programs.service.replica import webhook_secrets
 from tests.deploy.chart.releases import SPACE, helm
 from tests.deploy.installation_on_nodes import former_release, gangs, images, installations, manuals, waiting_gangs
 from tests.deploy.installation_on_nodes.bystanders import listed
@@ -178,6 +179,7 @@ async def test_gangs_outlive_helm_upgrade_and_rollback(with_chart: waiting_gangs
         gangs.start(home, gangs.job("newcomer", selector=REAL))
         await upgrade
         await asyncio.to_thread(gangs.until, "the newcomer runs", lambda: gangs.running(home, "newcomer"))
+    gangs.until("the webhooks have secrets", lambda: all(map(webhook_secrets.SUFFIX.search, webhook_paths(home))))
     runs = json.loads(json.loads(home.kubectl("get", *RUN_TIMES, "-o", "json"))["data"]["runs.json"])
     assert LEARNED["seconds"] in [each["seconds"] for each in runs]
     queue.join("birch")  # the former release will read a place that today's has written
@@ -187,6 +189,7 @@ async def test_gangs_outlive_helm_upgrade_and_rollback(with_chart: waiting_gangs
 
     async with unharmed(home, "helm rollback"):
         await follow(site, "Roll back", former_release.VERSION)
+    assert not any(map(webhook_secrets.SUFFIX.search, webhook_paths(home))), "the release would answer with 404"
     replace_gang(home, "upgraded", "back")  # first: a gang whose write fails while Muster settles is overtaken
     queue.advance()
     queue.advance()
@@ -285,6 +288,11 @@ def planned(home: clusters.Cluster) -> dict[str, tuple[str, str]]:
         for record in listed(home, "gangplacements", "-n", gangs.TEAM)
         for pod in record["spec"].get("plan", {}).get("pods", ())
     }
+
+
+def webhook_paths(home: clusters.Cluster) -> list[str]:
+    paths = "-o=jsonpath={.webhooks[*].clientConfig.service.path}"
+    return home.kubectl("get", "mutatingwebhookconfiguration", "muster-scheduler", paths).split()
 
 
 def gated(home: clusters.Cluster) -> list[str]:
