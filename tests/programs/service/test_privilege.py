@@ -18,7 +18,7 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.controller.documents import registry
 from scheduler.core.model import names
 from scheduler.inputs.workloads import operators
-from scheduler.programs.service.replica import run_time_records, saved_state, webhook_probes
+from scheduler.programs.service.replica import run_time_records, saved_state
 from tests.live import sites, teams, work
 from tests.patience import patient
 from tests.testbed import audit, clusters, fixtures
@@ -120,7 +120,7 @@ async def test_every_call_is_allowed_and_every_right_is_used(team: teams.Team) -
         await documents_accepted(team)
         await team.empty()
         await team.until(lambda: run_times_written(team), within_s=saved_state.REST_S + 30)
-        await team.until(lambda: webhook_probed(team), within_s=2 * webhook_probes.PROBE_S)
+        await team.until(lambda: webhook_secrets_added(team))
     finally:  # a step that failed most likely lacked a right: that is what has to be told
         calls = list(_audit(team).calls())
         assert not (denied := [call for call in calls if refused(call)]), denied[:3]
@@ -154,8 +154,10 @@ async def documents_accepted(team: teams.Team) -> None:
         await team.api.delete(path)
 
 
-async def webhook_probed(team: teams.Team) -> bool:
-    return any(call.resource == "mutatingwebhookconfigurations" for call in _audit(team).calls())
+async def webhook_secrets_added(team: teams.Team) -> bool:
+    return any(
+        (call.resource, call.verb) == ("mutatingwebhookconfigurations", "patch") for call in _audit(team).calls()
+    )
 
 
 async def run_times_written(team: teams.Team) -> bool:
