@@ -63,10 +63,3 @@ ADVICE = {
 def describe(subject: str, risk: Risk) -> str:
     """Format the warning about a workload that may not survive an eviction."""
     return f"{subject} may not survive an eviction, because {ADVICE[risk].problem}: {ADVICE[risk].remedy}"
-
-
-def describe_no_borrowing(risk: Risk) -> str:
-    """Format why a waiting gang does not borrow. It has no `risk` if nothing would recreate its pods."""
-    if not risk:
-        return "it cannot restart after an eviction, so it does not borrow"
-    return f"it does not borrow, since it may not survive an eviction: {ADVICE[risk].problem}"

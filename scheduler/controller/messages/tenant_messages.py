@@ -38,14 +38,24 @@ def _over_fair_share(tenant: str, rival: str, weight: float, rival_weight: float
     return f"{_borrows_first(rival)}, because {_who(tenant)} has recently borrowed more than {again}{weights}"
 
 
+def _quota_use(tenant: str, model: str, used: int, nominal: int, need: int) -> str:
+    return (
+        f"tenant {tenant} has a quota of {nominal} {_gpus(model)}, workloads that come first are using "
+        f"{used / 1000:g}, and this workload needs {need / 1000:g}"
+    )
+
+
 WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the arguments of `wording.define`
     LimitReached=lambda tenant, model, used, most, need: (
         f"{_who(tenant)} is using {used / 1000:g} of at most {most} {_gpus(model)}, and this workload needs "
         f"{need / 1000:g} more"
     ),
-    CannotRestart=lambda tenant, model, used, nominal, need, risk="": (
-        f"{risk_messages.describe_no_borrowing(risk)}; tenant {tenant} has a quota of {nominal} "
-        f"{_gpus(model)}, workloads that come first are using {used / 1000:g}, and this workload needs {need / 1000:g}"
+    CannotRestart=lambda tenant, model, used, nominal, need: (
+        f"it cannot restart after an eviction, so it does not borrow; {_quota_use(tenant, model, used, nominal, need)}"
+    ),
+    MayNotSurvive=lambda tenant, model, used, nominal, need, risk: (
+        f"it does not borrow, since it may not survive an eviction: {risk_messages.ADVICE[risk].problem}; "
+        f"{_quota_use(tenant, model, used, nominal, need)}"
     ),
     NoQuota=lambda tenant, model: f"tenant {tenant} has no quota for {_gpus(model)}: add one to its spec.quotas",
     NotLent=lambda model: (

@@ -20,7 +20,6 @@ from scheduler.controller.writer.annotated_jobs import Job
 from scheduler.inputs.cluster import caches, suspended_owners
 from scheduler.inputs.objects import job_suspensions, pods
 from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, operators
-from scheduler.inputs.workloads.operators import jobs
 
 CONTROLLER_TIMEOUT_S = 10.0
 """How long the controller gets to act on a suspension. Muster then deletes the remaining pods itself, and resumes."""
@@ -95,8 +94,9 @@ def _may_be_awaited_by_argo_cd(item: JsonObject) -> bool:
 
 def must_fail_its_job(cache: caches.ClusterCache, pod: pods.Pod) -> bool:
     """Return whether a pod's program has its work submitted again when it is evicted, so that its Job must not."""
-    item = cache.gangs.objects.get(jobs.KIND, pod.namespace, pod.owner.name) if pod.owner.kind == jobs.KIND else None
-    return pod.phase == "Running" and item is not None and jobs.is_resubmitted(item)
+    operator = operators.registry().workloads.get(pod.owner.kind)
+    item = cache.gangs.objects.get(pod.owner.kind, pod.namespace, pod.owner.name)
+    return operator is not None and item is not None and operator.must_fail_with_pod(item, pod)
 
 
 async def suspend_job_and_get_remaining_pods(

@@ -124,8 +124,9 @@ def _lost_marks(item: JsonObject) -> Iterator[str]:
 def _advice(kind: str, item: JsonObject, may_suspend: bool) -> list[str]:
     """Return a warning for each reason why a workload with devices may not survive an eviction."""
     known = operators.registry().workloads
-    if kind == "CronJob":
-        kind, item = "Job", {"metadata": {}, **((item.get("spec") or {}).get("jobTemplate") or {})}
+    for operator in known.values() if item.get("spec") else ():
+        if template := operator.find_embedded_workload_template({**item, "kind": kind}):
+            return _advice(operator.kind, {"metadata": {}, **template}, may_suspend)
     if kind not in known or not any(pod.may_have_devices for pod in _templates(item, "", {})):
         return []
     # Whether the job's queue has Muster's check shows only later. If it has none, an Event gives the warning.

@@ -119,6 +119,10 @@ class Operator:
         """Return whether losing this pod ends its job or loses the job's state, even though the pod has a controller."""
         return False
 
+    def is_interactive_session(self, pod: pods.Pod) -> bool:
+        """Return whether a pod keeps its user's work in memory, so that a replacement starts without it."""
+        return False
+
     def affinity_subgroup_of_pod(self, pod: pods.Pod) -> str | None:
         """Return the subgroup of pods for which the operator's own webhook added affinity terms to a pod, or None."""
         return None
@@ -454,6 +458,10 @@ class WorkloadOperator(GangOperator):
         spare: int = 0,
     ) -> bool:
         """Return whether evicting these directly owned pods could fail the owner, or leave it fewer than `spare` retries."""
+        return False
+
+    def must_fail_with_pod(self, item: JsonObject, pod: pods.Pod) -> bool:
+        """Return whether an evicted pod has its work submitted again, so that its controller `item` must not repeat it."""
         return False
 
     def replaces_terminating_pod(self, item: JsonObject, pod: pods.Pod) -> bool:

@@ -46,8 +46,8 @@ def find_risks_of_owners(
 
 
 def _find_risk_of_pod(pod: pods.Pod) -> Risk:
-    is_notebook = pod.restarts and not pod.labels.keys().isdisjoint(well_known.NOTEBOOK_LABELS)
-    if is_notebook or (pod.owner.kind == well_known.SANDBOX and well_known.SANDBOX_POOL not in pod.labels):
+    is_claimed_sandbox = pod.owner.kind == well_known.SANDBOX and well_known.SANDBOX_POOL not in pod.labels
+    if is_claimed_sandbox or any(each.is_interactive_session(pod) for each in operators.registry().all):
         return Risk.SESSION
     return Risk.RUN_TIME if kueue.MAX_RUN_TIME in pod.labels else Risk.NONE
 

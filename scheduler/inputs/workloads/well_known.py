@@ -19,9 +19,6 @@ REPLACING = ("ReplicaSet", "StatefulSet")
 ONE_ATTEMPT = ("Workflow", "TaskRun", "SparkApplication")
 """Owner kinds of Argo, Tekton and Spark that by default fail with their pod. Muster can't read their retry settings."""
 
-NOTEBOOK_LABELS = ("notebook-name", "notebooks.kubeflow.org/workspace-name")
-"""The pod labels of Kubeflow's Notebooks and Workspaces, which run as StatefulSets."""
-
 TEMPLATE_HASH = "pod-template-hash"
 """The label on a Deployment's pods whose value is the suffix of their ReplicaSet's name."""
 

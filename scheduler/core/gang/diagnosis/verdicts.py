@@ -237,8 +237,8 @@ class _VerdictBuilder:
                 limit, limit, Cause.from_facts("HeldBy", gangs=self._own_tenant_gang_names_if_few)
             )
         borrow = [Cause("AllowBorrowing")] if refusal.message_argument_of_cause("CannotRestart", "tenant") else []
-        if risk := refusal.message_argument_of_cause("CannotRestart", "risk"):
-            borrow.insert(0, Cause.from_facts("SurviveEviction", risk=risk))
+        if risk := refusal.message_argument_of_cause("MayNotSurvive", "risk"):
+            borrow = [Cause.from_facts("SurviveEviction", risk=risk), Cause("AllowBorrowing")]
         return Verdict(refusal, (wait, *self._suggest_less_cpu_or_memory(), *borrow, more), further)
 
     def _explain_limit_shared_by_tenants(self, stated_limit_cause: Cause) -> Verdict:

@@ -668,11 +668,19 @@ class Ledger:
         )
         if gang.guaranteed:
             return Cause.from_facts("Guaranteed", used=used, nominal=nominal, need=needed_milli)
-        cause = Cause.from_facts(
+        if gang.movable and (risk := gang.eviction_risk.value):
+            return Cause.from_facts(
+                "MayNotSurvive",
+                tenant=gang.tenant,
+                model=model,
+                used=used,
+                nominal=nominal,
+                need=needed_milli,
+                risk=risk,
+            )
+        return Cause.from_facts(
             "CannotRestart", tenant=gang.tenant, model=model, used=used, nominal=nominal, need=needed_milli
         )
-        has_risk = gang.movable and gang.eviction_risk
-        return replace(cause, facts=(*cause.facts, ("risk", gang.eviction_risk.value))) if has_risk else cause
 
     def _additional_milli_needed(self, gang: gangs.Gang, already_charged: gangs.Gang | None) -> int:
         """Return the milli-GPUs that a gang needs to start at its minimum size, or to grow from `already_charged`."""

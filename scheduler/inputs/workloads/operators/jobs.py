@@ -238,9 +238,12 @@ class Job(interfaces.WorkloadOperator):
         spare: int = 0,
     ) -> bool:
         item = self.find_owner_object(identity, objects)
-        if item is None or (is_resubmitted(item) and any(pod.phase == "Running" for pod in evicted)):
+        if item is None or any(self.must_fail_with_pod(item, pod) for pod in evicted):
             return True
         return bool(failure_reasons(item, evicted, spare, not objects.may_suspend()))
+
+    def must_fail_with_pod(self, item: JsonObject, pod: pods.Pod) -> bool:
+        return pod.phase == "Running" and is_resubmitted(item)
 
     def replaces_terminating_pod(self, item: JsonObject, pod: pods.Pod) -> bool:
         spec = item.get("spec") or {}

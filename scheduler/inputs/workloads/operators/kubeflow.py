@@ -18,13 +18,16 @@ REPLICA_TYPE = "training.kubeflow.org/replica-type"
 REPLICA_INDEX = "training.kubeflow.org/replica-index"
 JOB_ROLE = "training.kubeflow.org/job-role"
 
+NOTEBOOK_LABELS = ("notebook-name", "notebooks.kubeflow.org/workspace-name")
+"""The pod labels of Notebooks and Workspaces, which run as StatefulSets."""
+
 WORKER = "worker"
 
 FAILURE = watched_kinds.Failure(time_field="completionTime")
 
 
 class Kubeflow(interfaces.Operator):
-    """Registers the role labels and job kinds that all Kubeflow jobs have in common."""
+    """Registers the role labels and job kinds that all Kubeflow jobs have in common, and recognizes notebooks."""
 
     task_labels = (REPLICA_TYPE, JOB_ROLE)
     unwatched_jobs = {
@@ -34,6 +37,9 @@ class Kubeflow(interfaces.Operator):
         # Up to version 0.7, the MPI operator does not pass Kueue's annotations on to the launcher.
         "MPIJob": interfaces.UnwatchedJob(keeps_pod_names=True, late_pod_set="launcher"),
     }
+
+    def is_interactive_session(self, pod: pods.Pod) -> bool:
+        return pod.restarts and not pod.labels.keys().isdisjoint(NOTEBOOK_LABELS)
 
 
 def run_policy(item: JsonObject) -> JsonObject:
