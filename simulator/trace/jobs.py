@@ -32,7 +32,7 @@ _DIGEST_NAMES = {"NodeConstraints": "Admission"}
 
 LATER = frozenset(
     {
-        *("resources", "caps", "device_constraints", "alternatives", "closed", "apart", "preempts"),
+        *("resources", "caps", "device_rules", "alternatives", "closed", "apart", "preempts"),
         *("balances", "passing", "Admission.preferred", "device_tolerations", "followers", "roles_apart", "template"),
         *("recorded_on", "alike", "replica", "pod_priority", "top_priority", "inner", "together", "label_rules"),
         *("mixes", "serves", "resident", "gpu_parts", "guaranteed", "waits_in_place", "protected_pods", "timed"),

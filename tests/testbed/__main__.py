@@ -142,6 +142,7 @@ def build_command(proofs: bool, without_cluster: bool) -> None:
             build.binary("prometheus", report)
             return
         build.everything(versions.NEWEST, ("kueue", "jobset", "lws", "helm"), real=True, report=report)
+        build.structured_allocator(report)
         if not proofs:
             for version in versions.ASSUMED:
                 build.everything(version, (*versions.PINS["tool"], *build.OPERATORS), real=True, report=report)

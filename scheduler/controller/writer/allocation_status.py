@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.core.model import names
+from scheduler.core.model import names, quantities
 from scheduler.core.model.claims import Allocation
 from scheduler.inputs.objects import claims
 from scheduler.inputs.workloads import plans
@@ -113,4 +113,6 @@ def _result(row: Allocation, exact: Mapping[str, Any]) -> JsonDict:
     if row.share_id:
         result["shareID"] = row.share_id
         result["consumedCapacity"] = {name: str(value) for name, value in row.consumed}
+        for name, part in row.fractions:
+            result["consumedCapacity"][name] = f"{int((dict(row.consumed)[name] + part) / quantities.NANO)}n"
     return result

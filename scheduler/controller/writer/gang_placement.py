@@ -18,7 +18,7 @@ from scheduler.controller.writer import status_reasons
 from scheduler.core.forecast import start_times
 from scheduler.core.gang.parts import sweeps
 from scheduler.core.gang.preemption import eviction_offers
-from scheduler.core.model import claims, names
+from scheduler.core.model import claims, names, quantities
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import observed_gangs, plans
 
@@ -390,6 +390,8 @@ def _device(row: claims.Allocation, node: str) -> JsonDict:
         device["pool"] = row.pool
     if row.share_id:
         device |= {"shareID": row.share_id, "consumed": dict(row.consumed)}
+    if row.fractions:
+        device["consumedNanos"] = {name: int(part / quantities.NANO) for name, part in row.fractions}
     return device
 
 
@@ -405,6 +407,6 @@ def _read_pod(item: Mapping[str, Any]) -> plans.PlannedPod:
 
 def _read_device(row: Mapping[str, Any], node: str) -> claims.Allocation:
     consumed = tuple(sorted((row.get("consumed") or {}).items()))
-    return claims.Allocation(
-        row["driver"], row.get("pool") or node, row["device"], row["request"], row.get("shareID", ""), consumed
-    )
+    parts = tuple((name, n * quantities.NANO) for name, n in sorted((row.get("consumedNanos") or {}).items()))
+    pool, share_id = row.get("pool") or node, row.get("shareID", "")
+    return claims.Allocation(row["driver"], pool, row["device"], row["request"], share_id, consumed, parts)

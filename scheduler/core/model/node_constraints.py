@@ -67,6 +67,14 @@ def format_device_exclusion(node: str, gpus: Iterable[str]) -> str:
     return f"{node}/{','.join(sorted(gpus))}"
 
 
+def excluded_devices_by_node(closed: Iterable[str]) -> dict[str, frozenset[str]]:
+    """Return the names of the GPUs and NICs that entries of `format_device_exclusion` exclude. Other entries are ignored."""
+    excluded: dict[str, frozenset[str]] = {}
+    for node, _, names in (entry.rpartition("/") for entry in closed if "/" in entry):
+        excluded[node] = frozenset(names.split(",")).union(excluded.get(node, ()))
+    return excluded
+
+
 @dataclass(frozen=True, slots=True, order=True)
 class Requirement:
     """A node selector requirement on one label, or on the node's name if `field` is true.

@@ -7,8 +7,11 @@ from fractions import Fraction
 SUFFIXES = {"": 1, "k": 10**3, "M": 10**6, "G": 10**9, "T": 10**12, "P": 10**15, "E": 10**18}
 SUFFIXES |= {"Ki": 2**10, "Mi": 2**20, "Gi": 2**30, "Ti": 2**40, "Pi": 2**50, "Ei": 2**60}
 
+NANO = Fraction(1, 10**9)
+"""The precision of a quantity. The API server rounds finer amounts up."""
+
 _PATTERN = re.compile(r"([+-]?)(\d+(?:\.\d*)?|\.\d+)(?:([numkMGTPE]|[KMGTPE]i)|[eE]([+-]?\d{1,3}))?")
-_SMALL = {"n": Fraction(1, 10**9), "u": Fraction(1, 10**6), "m": Fraction(1, 1000)}
+_SMALL = {"n": NANO, "u": Fraction(1, 10**6), "m": Fraction(1, 1000)}
 
 
 class QuantityError(ValueError):

@@ -1,11 +1,12 @@
 """A pod's resource and device requests, and synthetic resources that model ports, volumes and other node limits."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from functools import lru_cache
 
 from scheduler.core.model import devices, node_constraints
+from scheduler.core.model.device_rules import DeviceRules
 
 
 class RequestKind(Enum):
@@ -15,51 +16,6 @@ class RequestKind(Enum):
     SHARE = "share"
     WHOLE = "whole"
     MIG = "mig"
-
-
-DEVICE_ATTRIBUTES = ("gpu", "model", "numa", "nvlink_island", "nvlink_pair", "pcie_root", "pcie_switch", "rail")
-"""The attributes by which a constraint can compare devices. ``gpu`` is the physical GPU of a MIG partition."""
-
-
-@dataclass(frozen=True, slots=True, order=True)
-class DeviceConstraint:
-    """A DRA ``matchAttribute`` or ``distinctAttribute`` constraint. A device without the attribute never matches.
-
-    Attributes
-    ----------
-    attribute : str
-        One of `DEVICE_ATTRIBUTES`.
-    distinct : bool
-        Whether all values must differ instead of being equal.
-    gpus, nics : bool
-        The kinds of device that it applies to.
-    sets : int
-        The number of equal groups within which devices must match. Four GPUs and four NICs in four sets are four pairs.
-    takes : tuple of (int, str, int)
-        For each NUMA node, the name and amount of a node resource that a set of devices takes there, such as its CPUs.
-        Only a pod's first constraint has this, and only for the attribute ``numa``.
-    """
-
-    attribute: str
-    distinct: bool = False
-    gpus: bool = True
-    nics: bool = True
-    sets: int = 1
-    takes: tuple[tuple[int, str, int], ...] = ()
-
-    def numa_resources_consumed(
-        self, numa_node_of_each_gpu: Sequence[int], device_set_count: int
-    ) -> tuple[tuple[str, int], ...]:
-        """Return the per-NUMA-node resources, such as CPUs, that `device_set_count` sets of devices consume.
-
-        `numa_node_of_each_gpu` covers the GPUs of all those sets.
-        """
-        each = (
-            (name, amount * device_set_count * numa_node_of_each_gpu.count(numa) // len(numa_node_of_each_gpu))
-            for numa, name, amount in self.takes
-            if numa in numa_node_of_each_gpu
-        )
-        return tuple(each)
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -128,6 +84,15 @@ def device_share_resource_name(device_or_capacity: str, per_node: int) -> str:
     return f"{PARTS}{device_or_capacity}{PER_NODE_SEPARATOR}{per_node}"
 
 
+ONE_DEVICE = "device "
+"""The prefix of resources for one device of another driver, or for one of its capacities or shared counters."""
+
+
+def single_device_resource_name(device: str, size: int) -> str:
+    """Return the name of the synthetic resource that stands for one device of another driver, or for a part of it."""
+    return f"{ONE_DEVICE}{device}{PER_NODE_SEPARATOR}{size}"
+
+
 DISK_USES = "uses of disk "
 
 MAX_DISK_READERS = 1024
@@ -151,6 +116,7 @@ class ResourceKind(Enum):
     CAPACITY = f"{PARTS}the "
     PARTS = PARTS
     DEVICES = "devices of class "
+    ONE_DEVICE = ONE_DEVICE
     SETS = "sets of "
     HUGE_PAGES = "hugepages-"
     STORAGE = "ephemeral-storage"
@@ -249,6 +215,8 @@ class PodRequest:
         ports.
     caps : tuple of (str, int)
         By level, sorted, the maximum number of the role's pods in one domain.
+    device_rules : tuple of DeviceRules
+        For each type of node, which devices may serve the pod together. Empty if any of the matching GPUs and NICs may.
     device_tolerations : tuple of Toleration
         The tolerated device taints.
     alternatives : tuple of PodRequest
@@ -283,7 +251,7 @@ class PodRequest:
     nodes: node_constraints.NodeConstraints = node_constraints.NodeConstraints()
     resources: tuple[tuple[str, int], ...] = ()
     caps: tuple[tuple[str, int], ...] = ()
-    device_constraints: tuple[DeviceConstraint, ...] = ()
+    device_rules: tuple[DeviceRules, ...] = ()
     device_tolerations: tuple[node_constraints.Toleration, ...] = ()
     alternatives: tuple[PodRequest, ...] = ()
     mixes: bool = False
@@ -316,8 +284,6 @@ class PodRequest:
                 raise ValueError(f"{listed} must be sorted and without duplicates")
         if any(other.alternatives for other in self.alternatives):
             raise ValueError("alternatives must have no alternatives of their own")
-        for problem in _device_constraint_errors(self):
-            raise ValueError(f"device_constraints: {problem}")
 
     @property
     def kind(self) -> RequestKind:
@@ -334,42 +300,9 @@ class PodRequest:
             return 0
         return self.gpus * self.gpu_milli
 
-    def resources_consumed_with_gpus(
-        self, gpus: Sequence[devices.Gpu], granted_gpu_mask: int
-    ) -> tuple[tuple[str, int], ...]:
-        """Return the node resources that the pod takes if it gets those of a node's `gpus` that are in `granted_gpu_mask`."""
-        if not (self.device_constraints and (rule := self.device_constraints[0]).takes):
-            return self.resources
-        numas = [gpu.numa for gpu in gpus if granted_gpu_mask >> gpu.index & 1]
-        return tuple(sorted((*self.resources, *rule.numa_resources_consumed(numas, rule.sets))))
-
     def map_node_constraints(
         self, change: Callable[[node_constraints.NodeConstraints], node_constraints.NodeConstraints]
     ) -> PodRequest:
         """Return a copy with `change` applied to the node constraints of this request and of all its alternatives."""
         alternatives = tuple(each.map_node_constraints(change) for each in self.alternatives)
         return replace(self, nodes=change(self.nodes), alternatives=alternatives)
-
-
-def _device_constraint_errors(pod: PodRequest) -> Iterator[str]:
-    """Yield a message for each invalid or unsupported device constraint of a pod."""
-    matching = [rule for rule in pod.device_constraints if not rule.distinct]
-    for rule in pod.device_constraints:
-        if rule.attribute not in DEVICE_ATTRIBUTES:
-            yield f"attribute {rule.attribute!r} is unknown; known are {', '.join(DEVICE_ATTRIBUTES)}"
-        if not ((rule.gpus and pod.gpus) or (rule.nics and pod.nics)):
-            yield f"{rule.attribute} is about no device of the pod"
-        if rule.sets < 1 or (rule.gpus and pod.gpus % rule.sets) or (rule.nics and pod.nics % rule.sets):
-            yield f"{pod.gpus} GPUs and {pod.nics} NICs can't be dealt to {rule.sets} equal sets"
-        if rule.sets > 1 and (rule.distinct or pod.kind is not RequestKind.WHOLE):
-            yield "sets are of whole GPUs that agree in an attribute"
-        if rule.distinct and len(pod.device_constraints) > 1:
-            yield "distinct values are planned only without another constraint: select a value in each request instead"
-        if rule.distinct and rule.gpus and rule.nics and not (pod.gpus and pod.nics):
-            yield "distinct values of GPUs and NICs together need a pod with both"
-        if rule.distinct and rule.gpus and pod.kind is not RequestKind.WHOLE:
-            yield "distinct values are planned for whole GPUs"
-        if pod.gpu_parts and rule.gpus and (rule.distinct or rule.sets > 1):
-            yield "several shares, or requests for different GPUs, are planned to agree in an attribute all together"
-    if len({(rule.gpus, rule.nics, rule.sets) for rule in matching}) > 1:
-        yield "all of them must be about the same devices"

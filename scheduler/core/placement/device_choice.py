@@ -1,16 +1,14 @@
 """Chooses the exact devices for pods whose node is decided: GPUs, ring order, NICs, MIG partitions and shares."""
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
 from functools import lru_cache, reduce
-from itertools import combinations
 from operator import or_
 
 import numpy as np
 
 from scheduler.core.model import devices, requests
-from scheduler.core.placement import localities, scoring_policies
-from scheduler.core.placement.feasibility import device_capacity, matchings, partitions
+from scheduler.core.placement import localities, ruled_choice, scoring_policies
+from scheduler.core.placement.feasibility import device_capacity, device_search, matchings, partitions
 from scheduler.core.snapshot import demands, distance_losses, shapes, snapshots, subsets
 
 type GpusByPod = tuple[tuple[int, tuple[int, ...]], ...]
@@ -47,8 +45,8 @@ def choose_devices_on_node(
     socket of a free NIC if they can, and break ties by its distance. Other ties go to the lowest index. Each pod
     chooses from the devices that the earlier pods left.
     """
-    if pod.groups is not None:
-        return _choose_under_attribute_constraints(snapshot, pod, node, pod_count, rule)
+    if pod.rules is not None:
+        return _choose_under_device_rules(snapshot, pod, node, pod_count, rule, gpu)
     match pod.kind:
         case requests.RequestKind.CPU:
             parts: Iterable[tuple[int, tuple[int, ...]]] = ((0, ()),) * pod_count
@@ -92,7 +90,7 @@ def choose_devices_for_role(
     rails. The common case, whole GPUs without NICs, is vectorised, and nodes in the same state get copies of the same
     grants.
     """
-    is_plain = pod.kind is requests.RequestKind.WHOLE and pod.groups is None and not pod.parts
+    is_plain = pod.kind is requests.RequestKind.WHOLE and pod.rules is None and not pod.parts
     if is_plain and pod.nics and rule == "best-subset":
         return tuple(_choose_whole_gpus_with_nics(snapshot, pod, nodes, counts))
     if not is_plain or pod.nics:
@@ -316,195 +314,50 @@ def _split_into_single_mig_partitions(
     )
 
 
-def _choose_under_attribute_constraints(
-    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, node: int, count: int, rule: scoring_policies.DeviceRule
+def _choose_under_device_rules(
+    snapshot: snapshots.Snapshot,
+    pod: demands.CompiledRequest,
+    node: int,
+    count: int,
+    rule: scoring_policies.DeviceRule,
+    preselected_gpu: int,
 ) -> list[snapshots.Grant]:
-    """Choose devices on a node for `count` pods with ``matchAttribute`` or ``distinctAttribute`` constraints, in turn."""
-    work, given, apart = (
-        snapshot.copy(),
-        [],
-        pod.groups is not None and pod.groups.requires_distinct_across_gpus_and_nics,
-    )
-    for left in range(count, 0, -1):
-        if apart:
-            parts = tuple(_allocate_from_distinct_groups(work, pod, node, rule))
-        else:
-            parts = tuple(_allocate_constrained_device_sets(work, pod, node, rule, left if pod.parts else 1))
-        for part in parts:
-            work.release(part)
-        mask, nics = _union_of_masks(part.mask for part in parts), _union_of_masks(part.nic_mask for part in parts)
-        if pod.nics and not nics:
-            [nics] = _choose_nearest_nics(work, pod, node, [mask])
-        order = tuple(gpu for part in parts for gpu in part.gpus)
+    """Choose devices on a node for `count` pods that have `device_rules`."""
+    assert pod.rules is not None
+    hardware_layout, is_whole = _hardware_layout_of_node(snapshot, node), pod.kind is requests.RequestKind.WHOLE
+    problem = device_search.prepare(pod.request.device_rules[pod.rules[node]])
+    free_of = device_capacity.free_stocks(snapshot, pod, np.array([node]))
+    free = tuple(int(free_of(stock)[0]) for stock in problem.stocks)
+    wishes = ruled_choice.Wishes(hardware_layout.tables, pod.gpus, pod.nics, is_whole, rule == "first-fit")
+    choices = ruled_choice.choose_devices(problem, wishes, free, count, preselected_gpu)
+    if pod.rules[node] < 0 or len(choices) < count:
+        raise snapshots.InvariantError(f"node {node} has too few {device_capacity.describe_device_rules(pod)} left")
+    used: list[int] = snapshot.slices_used[node].tolist()
+    grants = []
+    for choice in choices:
+        mask, instances = _union_of_masks(1 << gpu for gpu in choice.gpus), tuple[tuple[int, int], ...]()
+        for gpu in choice.gpus if pod.request.mig else ():
+            offered = pod.layouts[int(snapshot.topology.shape[node])]
+            layouts = tuple(demands.MigLayout(among & 1 << gpu, placements) for among, placements in offered)
+            instances += _allocate_mig_slices(hardware_layout, 1, used, layouts, rule, (0,) * len(used))
+        if devices.PROFILE_SEPARATOR in pod.request.mig:
+            instances = _split_into_single_mig_partitions(hardware_layout, pod.request.mig, instances)
+        has_ring = is_whole and rule != "first-fit"
         grant = snapshots.Grant(
             node=node,
             mask=mask,
-            milli=pod.gpu_milli if pod.gpus and pod.kind is not requests.RequestKind.MIG else 0,
+            milli=pod.gpu_milli if mask and not instances else 0,
             cpu_milli=pod.cpu_milli,
             memory_mib=pod.memory_mib,
-            partitions=tuple(instance for part in parts for instance in part.partitions),
-            order=() if order == tuple(sorted(order)) else order,
-            nic_mask=nics,
+            partitions=instances,
+            order=_ring_order_unless_ascending(hardware_layout.tables, mask) if has_ring else (),
+            nic_mask=choice.nic_mask,
             accelerators=pod.request.accelerators,
-            resources=pod.request.resources_consumed_with_gpus(snapshot.topology.nodes[node].gpus, mask),
+            resources=tuple(sorted((*pod.request.resources, *choice.resources))),
             sharing=pod.request.sharing,
         )
-        work.take(grant)
-        given.append(grant)
-    return given
-
-
-def _allocate_from_distinct_groups(
-    scratch_snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, node: int, rule: scoring_policies.DeviceRule
-) -> Iterator[snapshots.Grant]:
-    """Allocate one pod's GPUs and NICs, each from a different attribute group, and yield the partial grants.
-
-    An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
-    """
-    assert pod.groups is not None
-    layout_index = int(scratch_snapshot.topology.shape[node])
-    bare = replace(pod.request, accelerators=(), resources=())
-    single = replace(pod, request=bare, cpu_milli=0, memory_mib=0, gpus=1, nics=0, groups=None)
-    of_gpus, of_nics = _choose_distinct_attribute_groups(scratch_snapshot, pod, node)
-    parts = []
-    for group in of_gpus:
-        there = replace(single, eligible=pod.eligible & pod.groups.gpus[scratch_snapshot.topology.shape, group])
-        parts.append(replace(choose_devices_on_node(scratch_snapshot, there, node, 1, rule)[0], pods=0))
-    mask, free = _union_of_masks(part.mask for part in parts), _free_eligible_nic_mask(scratch_snapshot, pod, node)
-    nics = (
-        _hardware_layout_of_node(scratch_snapshot, node).best_free_nic_mask(
-            mask, 1, free & int(pod.groups.nics[layout_index, group])
-        )
-        for group in of_nics
-    )
-    for part in (*parts, snapshots.Grant(node, nic_mask=_union_of_masks(nics), pods=0)):
-        scratch_snapshot.take(part)
-        yield part
-
-
-def _choose_distinct_attribute_groups(
-    scratch_snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, node: int
-) -> tuple[tuple[int, ...], tuple[int, ...]]:
-    """Choose distinct attribute groups for one pod's GPUs and NICs so that the most further pods still fit.
-
-    An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
-    Groups with more free devices are tried first.
-    """
-    gpus, nics = device_capacity.count_free_devices_by_group(scratch_snapshot, pod, np.array([node]))
-    [pods] = device_capacity.count_pods_with_distinct_groups(gpus, nics, pod.gpus, pod.nics)
-    every = np.arange(gpus.shape[1])
-    order = np.argsort(-(gpus + nics)[0], kind="stable").tolist()
-    assert pod.groups is not None
-    free, members = (
-        _free_eligible_nic_mask(scratch_snapshot, pod, node),
-        pod.groups.nics[int(scratch_snapshot.topology.shape[node])].tolist(),
-    )
-    by_grade = sorted(
-        order,
-        key=lambda group: _hardware_layout_of_node(scratch_snapshot, node).quality_rank_of_best_free_nic(
-            free & members[group]
-        ),
-    )
-    for of_gpus in combinations([group for group in order if gpus[0, group]], pod.gpus) if pods else ():
-        for of_nics in combinations([group for group in by_grade if nics[0, group] and group not in of_gpus], pod.nics):
-            left = gpus - np.isin(every, of_gpus), nics - np.isin(every, of_nics)
-            if device_capacity.count_pods_with_distinct_groups(*left, pod.gpus, pod.nics)[0] == pods - 1:
-                return of_gpus, of_nics
-    raise snapshots.InvariantError(f"node {node} has no {device_capacity.describe_device_constraints(pod)} left")
-
-
-def _allocate_constrained_device_sets(
-    scratch_snapshot: snapshots.Snapshot,
-    pod: demands.CompiledRequest,
-    node: int,
-    rule: scoring_policies.DeviceRule,
-    pods_to_plan_for: int,
-) -> Iterator[snapshots.Grant]:
-    """Allocate one pod's devices under its ``matchAttribute`` or ``distinctAttribute``, and yield each set.
-
-    An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node. A
-    matching set comes from the attribute group with the best NICs, then the fastest devices, then the least free
-    capacity that suffices. Distinct devices come from the groups with the most free capacity. GPUs are chosen as if for
-    `pods_to_plan_for` pods, because a multi-part request could otherwise take GPUs that the next pod needs.
-    """
-    assert pod.groups is not None
-    wanted, hardware_layout = pod.groups.rule, _hardware_layout_of_node(scratch_snapshot, node)
-    turns = wanted.sets
-    if wanted.distinct:
-        turns = pod.gpus if wanted.gpus else pod.nics
-    bare = replace(pod.request, accelerators=(), resources=())
-    free = replace(pod, request=bare, cpu_milli=0, memory_mib=0, nics=0, groups=None)
-    used: set[int] = set()
-    for _ in range(turns):
-        capacity = device_capacity.count_device_sets_by_group(scratch_snapshot, pod, np.array([node]))[0].tolist()
-        able = [(-sets if wanted.distinct else sets, group) for group, sets in enumerate(capacity) if sets]
-        able = [(sets, group) for sets, group in able if group not in used]
-        if not able:
-            raise snapshots.InvariantError(
-                f"node {node} has no {device_capacity.describe_device_constraints(pod)} left"
-            )
-        free_nics = _free_eligible_nic_mask(scratch_snapshot, pod, node) if wanted.nics and pod.nics else 0
-        usable = [
-            free_nics & members for members in pod.groups.nics[int(scratch_snapshot.topology.shape[node])].tolist()
-        ]
-        best = {group: _fastest_gpus_in_attribute_group(scratch_snapshot, pod, node, group, rule) for _, group in able}
-        *_, group = min(
-            (hardware_layout.quality_rank_of_best_free_nic(usable[group]), -best[group].speed, sets, group)
-            for sets, group in able
-        )
-        mask, nics = 0, 0
-        part = snapshots.Grant(node, pods=0)
-        if wanted.gpus and pod.gpus:
-            eligible = pod.eligible & pod.groups.gpus[scratch_snapshot.topology.shape, group]
-            eligible[node] = best[group].gpus or eligible[node]
-            one_set = replace(free, gpus=pod.gpus // turns, eligible=eligible)
-            part = replace(
-                choose_devices_on_node(scratch_snapshot, one_set, node, min(pods_to_plan_for, capacity[group]), rule)[
-                    0
-                ],
-                pods=0,
-            )
-            mask = part.mask
-        if wanted.nics and pod.nics:
-            nics = hardware_layout.best_free_nic_mask(mask, pod.nics // turns, usable[group])
-        if wanted.distinct:
-            used.add(group)
-        numa = int(pod.groups.numa[int(scratch_snapshot.topology.shape[node]), group])
-        part = replace(part, nic_mask=nics, resources=wanted.numa_resources_consumed([numa], 1))
-        scratch_snapshot.take(part)
-        yield part
-    if not wanted.gpus and pod.gpus:
-        part = replace(choose_devices_on_node(scratch_snapshot, free, node, pods_to_plan_for, rule)[0], pods=0)
-        scratch_snapshot.take(part)
-        yield part
-
-
-def _fastest_gpus_in_attribute_group(
-    scratch_snapshot: snapshots.Snapshot,
-    pod: demands.CompiledRequest,
-    node: int,
-    group: int,
-    rule: scoring_policies.DeviceRule,
-) -> localities.DeviceChoice:
-    """Return the fastest whole GPUs for one ``matchAttribute`` set in an attribute group. Other requests get none."""
-    assert pod.groups is not None
-    wanted, layout_index = pod.groups.rule, int(scratch_snapshot.topology.shape[node])
-    if rule == "first-fit" or pod.kind is not requests.RequestKind.WHOLE or pod.parts:
-        return localities.DeviceChoice()
-    if wanted.distinct or not wanted.gpus:
-        return localities.DeviceChoice()
-    free = int(scratch_snapshot.free_mask[node] & pod.eligible[node] & pod.groups.gpus[layout_index, group])
-    nics = _free_eligible_nic_mask(scratch_snapshot, pod, node) & (
-        int(pod.groups.nics[layout_index, group]) if wanted.nics else demands.ALL_GPUS
-    )
-    return localities.choose_fastest_devices(
-        _hardware_layout_of_node(scratch_snapshot, node).tables,
-        pod.gpus // wanted.sets,
-        pod.nics // wanted.sets,
-        1,
-        free,
-        nics,
-    )
+        grants.append(grant)
+    return grants
 
 
 def _union_of_masks(masks: Iterable[int]) -> int:

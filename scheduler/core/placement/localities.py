@@ -62,7 +62,8 @@ def choose_fastest_devices(
     """
     if not pods or free_gpu_mask.bit_count() < gpus_per_pod * pods or free_nic_mask.bit_count() < nics_per_pod * pods:
         return DeviceChoice()
-    together = _choose_for_pods_together(tables, gpus_per_pod, nics_per_pod, pods, free_gpu_mask, free_nic_mask)
+    masks = tables.free_subsets_of_size(gpus_per_pod * pods, free_gpu_mask)
+    together = choose_among_gpu_sets(tables, masks, nics_per_pod, pods, free_gpu_mask, free_nic_mask)
     if pods == 1:
         return together
     pools = [
@@ -96,21 +97,20 @@ def _choose_pod_by_pod(
     return DeviceChoice(mask, free_nic_mask ^ nics_left, loss, speed, tuple((own.gpus, own.nics) for own in each))
 
 
-def _choose_for_pods_together(
+def choose_among_gpu_sets(
     tables: subsets.GpuSubsetTables,
-    gpus_per_pod: int,
+    masks: Ints,
     nics_per_pod: int,
     pods: int,
     free_gpu_mask: int,
     free_nic_mask: int,
 ) -> DeviceChoice:
-    """Return the fastest GPUs and NICs for all pods together, by comparing all sets of free GPUs.
+    """Return the fastest GPUs and NICs for all pods together, by comparing `masks`: equally large sets of free GPUs.
 
     Ties go to GPUs whose own rails are free, and then as in `NodeShape.best_free_gpu_mask`.
     """
-    wires, all_gpus, all_nics = tables.wires, gpus_per_pod * pods, nics_per_pod * pods
-    masks = tables.free_subsets_of_size(all_gpus, free_gpu_mask)
-    loss = distance_losses.mean_cross_socket_slowdown(wires.sockets, masks, gpus_per_pod, pods)
+    wires, all_gpus, all_nics = tables.wires, int(masks[0]).bit_count(), nics_per_pod * pods
+    loss = distance_losses.mean_cross_socket_slowdown(wires.sockets, masks, all_gpus // pods, pods)
     on_own_rail = np.zeros_like(masks)
     if nics_per_pod:
         usable = wires.without_unneeded_worse_nics(all_nics, free_nic_mask)

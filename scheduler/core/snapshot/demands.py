@@ -1,14 +1,14 @@
 """Compiles a pod's request against a topology into per-node masks of the eligible devices."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.core.model import devices, gangs, mig_modes, requests
-from scheduler.core.snapshot import device_groups, fleet_caches, node_masks, topologies
+from scheduler.core.model import device_rules, devices, gangs, mig_modes, requests
+from scheduler.core.snapshot import fleet_caches, node_masks, topologies
 
 ALL_GPUS = 0xFFFF_FFFF
 """The mask that allows every device. It is used for pods without GPUs, and for nodes with no excluded NIC."""
@@ -39,8 +39,9 @@ class CompiledRequest:
         first GPU that has the profile, whereas `layouts` covers all GPUs.
     admitted : EligibleNodes or None
         The nodes that satisfy the pod's node constraints, or None if all do.
-    groups : DeviceGroups or None
-        The device groups that the pod's device constraints define, or None without constraints.
+    rules : ndarray of int64, shape (N,), or None
+        For each node, the position of its rules in the request's `device_rules`, or -1 if none are for it. None if the
+        request has no rules.
     eligible_nics : ndarray of uint32, shape (N,), or None
         Each node's NICs that match the request, or None if all do.
     parts : tuple of (int, ndarray of uint32, shape (N,))
@@ -59,7 +60,7 @@ class CompiledRequest:
     eligible: NDArray[np.uint32]
     partitions: tuple[tuple[int, ...], ...] = ()
     admitted: node_masks.EligibleNodes | None = None
-    groups: device_groups.DeviceGroups | None = None
+    rules: NDArray[np.int64] | None = None
     eligible_nics: NDArray[np.uint32] | None = None
     parts: tuple[tuple[int, NDArray[np.uint32]], ...] = ()
     layouts: tuple[Layouts, ...] = ()
@@ -102,11 +103,21 @@ def compile_pod_request(fleet: topologies.Topology, pod: requests.PodRequest) ->
         eligible=eligible if nodes is None else np.where(nodes.allowed_by_all_constraints, eligible, np.uint32(0)),
         partitions=tuple(layouts[0].slice_masks if layouts else () for layouts in mig_layouts),
         admitted=nodes,
-        groups=device_groups.group_devices_for_constraints(fleet, pod),
+        rules=_find_rules_of_nodes(fleet, pod.device_rules) if pod.device_rules else None,
         eligible_nics=nics,
         parts=parts,
         layouts=mig_layouts,
     )
+
+
+def _find_rules_of_nodes(fleet: topologies.Topology, every: Sequence[device_rules.DeviceRules]) -> NDArray[np.int64]:
+    """Return the position in `every` of each node's rules, or -1."""
+    by_model = {rules.model: position for position, rules in enumerate(every) if not rules.nodes}
+    by_shape = [by_model.get(device_rules.model_of(shape.machine), -1) for shape in fleet.shapes]
+    positions: NDArray[np.int64] = np.array(by_shape, dtype=np.int64)[fleet.shape]
+    for position, rules in enumerate(every):
+        positions[[fleet.row[node] for node in rules.nodes if node in fleet.row]] = position
+    return positions
 
 
 @fleet_caches.cache_per_topology(1)

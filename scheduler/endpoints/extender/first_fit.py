@@ -56,7 +56,7 @@ class FirstFitRings(rings.PodSpeedTables):
         first_free = replace(
             snapshot, free_mask=_put(snapshot.free_mask, nodes, given(snapshot, wanted, nodes, self.orders))
         )
-        if wanted.nics and wanted.groups is None:  # Under a constraint, the allocator skips the NICs that break it.
+        if wanted.nics and wanted.rules is None:  # Under a constraint, the allocator skips the NICs that break it.
             free = wanted.free_matching_nic_masks(snapshot.nic_mask, nodes).tolist()
             nics = np.array([first(NIC_ORDER, mask, wanted.nics) for mask in free], dtype=np.uint32)
             first_free = replace(first_free, nic_mask=_put(snapshot.nic_mask, nodes, nics))

@@ -1,5 +1,4 @@
 """Translates ResourceClaims into the engine's pod requests, and the chosen devices back into claim allocations.
 
-If a constraint covers only some of a pod's GPUs, or if the constraints of a gang cover different devices, the pods may
-wait although kube-scheduler could place them.
+Most claims become numbers of GPUs and NICs (`needs`, `pod_requests`). `constrained_devices` adds rules for all others.
 """

@@ -3,18 +3,19 @@
 kube-scheduler allocates a claim of another driver (an IMEX channel, a dranet NIC) on the node that the pod is pinned
 to. So Muster uses only nodes that publish such devices, and places no more pods on a node than its devices can serve.
 
-A claim is allocated once and as a whole. If it requests GPUs together with NICs of `vendors.NICS` or CPUs of
-`vendors.CPUS`, Muster allocates all of them.
+A claim is allocated once and as a whole. If it requests Muster's devices together with those of other drivers, Muster
+allocates all of them; see `named_devices`.
 """
 
+import contextlib
 import functools
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import cast
 
-from scheduler.core.model import causes, node_constraints, quantities, requests
-from scheduler.core.model.resource_slices import fields, vendors
+from scheduler.core.model import causes, node_constraints, nodes, quantities, requests
+from scheduler.core.model.resource_slices import vendors
 from scheduler.inputs.claims import device_catalog, needs, passthrough_requests
 from scheduler.inputs.claims.other_drivers import device_shares
 from scheduler.inputs.claims.selectors import budgets, cel_device
@@ -36,7 +37,7 @@ def planned(request: claims.Request, classes: Classes, catalog: device_catalog.C
     has_reader = not named.isdisjoint(vendors.WITH_OWN_READER)
     is_passthrough = has_reader and passthrough_requests.are_meant(selectors)
     if has_reader and not is_passthrough:
-        return True
+        return not catalog.is_for_others(selectors)
     if not named and _named(tuple(vendors.NICS), selectors):
         return False
     try:
@@ -57,26 +58,13 @@ def _named(drivers: tuple[str, ...], selectors: tuple[str, ...]) -> frozenset[st
     return frozenset(driver for driver in drivers if any(driver in text for text in selectors))
 
 
-def _is_for_nics(request: claims.Request, classes: Classes, catalog: device_catalog.Catalog) -> bool:
-    """Return whether a request that Muster would not allocate by itself is for the NICs of a supported network driver."""
-    selectors = device_classes.selectors_of(request, classes)
-    try:
-        return bool(
-            _named(tuple(vendors.NICS), selectors) or catalog.match(device_catalog.DeviceFilter(selectors)).most
-        )
-    except device_catalog.SelectorError:
-        return False
-
-
 def split(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> tuple[Specs, Specs]:
     """Split claims into those that Muster allocates and those that kube-scheduler allocates.
-
-    The former lose their requests for CPUs, which `aligned_cpus` handles.
 
     Raises
     ------
     RequestError
-        One claim mixes Muster's devices with another driver's, other than the supported NICs and CPUs.
+        One claim mixes Muster's devices with devices that it cannot allocate.
     """
     own: dict[str, claims.Spec] = {}
     left: dict[str, claims.Spec] = {}
@@ -88,31 +76,36 @@ def split(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> tu
         if foreign and len(foreign) == len(asked):
             left[name] = spec
             continue
-        cpus = [each for each in spec.requests if each in foreign and _is_for_cpus(each, classes)]
-        own[name] = replace(spec, requests=tuple(each for each in spec.requests if each not in cpus)) if cpus else spec
-        if others := [each for each in foreign if each not in cpus and not _is_for_nics(each, classes, catalog)]:
-            ours = next(choice for choice in asked if choice not in foreign)
-            raise needs.RequestError(f"claim {name}", _of_two_drivers(spec, others, ours))
+        own[name] = spec
+        for request in foreign:
+            if what := _beyond_limits(request, classes, catalog):
+                problem = f"Muster allocates a claim as a whole, and cannot allocate {what}; request these in a separate claim"
+                raise needs.RequestError(needs.place(name, request.name), problem)
+        others = [each for each in foreign if catalog.is_for_others(device_classes.selectors_of(each, classes))]
+        if others and all(any(each in others for each in r.alternatives or (r,)) for r in spec.requests):
+            problem = (
+                "Muster allocates another driver's devices only together with a GPU or NIC, and this firstAvailable may "
+                "leave the claim without one; keep only the alternatives of one driver"
+            )
+            raise needs.RequestError(needs.place(name, others[0].name), problem)
     return own, left
 
 
-def _is_for_cpus(request: claims.Request, classes: Classes) -> bool:
-    return bool(_named((vendors.CPUS,), device_classes.selectors_of(request, classes)))
-
-
-def _of_two_drivers(spec: claims.Spec, foreign: Sequence[claims.Request], ours: claims.Request) -> str:
-    """Return the error message, with a remedy, for a claim that mixes Muster's devices with another driver's."""
-    remedy, other = "use a claim for each driver", foreign[0]
-    if spec.constraints:
-        remedy += "; no constraint can then tie the devices of one to those of the other"
-    for request in spec.requests:
-        theirs = [choice for choice in request.alternatives if choice in foreign]
-        if theirs and (own := [choice for choice in request.alternatives if choice not in foreign]):
-            ours, other, remedy = own[0], theirs[0], "keep only the alternatives of one driver in firstAvailable"
+def _beyond_limits(request: claims.Request, classes: Classes, catalog: device_catalog.Catalog) -> str:
+    """Describe the devices of a request for another driver, if some exist and Muster can allocate none of them."""
+    selectors = device_classes.selectors_of(request, classes)
+    with contextlib.suppress(device_catalog.SelectorError):
+        if catalog.match(device_catalog.DeviceFilter(selectors)).most or catalog.match_others(selectors):
+            return ""
+    groups = supply(kind_of(request), classes, catalog).groups
+    if not groups:
+        return ""
+    if (driver := groups[0].devices[0].driver) in catalog.drivers:
+        return f"those devices of {driver} that it does not plan as GPUs"
+    if driver in vendors.NICS:
+        return f"NICs of {driver} beyond the first {nodes.MAX_NICS} of a node with GPUs"
     return (
-        f"request {ours.name} is for devices that Muster plans and request {other.name} for those of another driver; "
-        f"Muster allocates a claim whole, and of other drivers only the NICs of {', '.join(vendors.NICS)} and the CPUs of "
-        f"{vendors.CPUS}: {remedy}"
+        f"devices of {driver} that belong to no single node, or whose shared counters have groups or variable amounts"
     )
 
 
@@ -170,8 +163,6 @@ class Supply:
         How many devices could serve the request if they were free. None unless all are in `divided`.
     shares : tuple of Shares
         In that case, the amounts that the decision machine counts instead of `resource`.
-    by_numa : tuple of (int, Shares)
-        The CPUs of each NUMA node, which the decision machine counts for the pods that need them beside their GPUs.
     """
 
     counts: Mapping[str, int]
@@ -183,12 +174,6 @@ class Supply:
     divided: tuple[device_shares.SharedDevice, ...] = ()
     able: Mapping[str, int] | None = None
     shares: tuple[device_shares.Shares, ...] = ()
-    by_numa: tuple[tuple[int, device_shares.Shares], ...] = ()
-
-
-def counted_shares(there: Supply) -> tuple[device_shares.Shares, ...]:
-    """Return all node resources under which the decision machine may count shares of these devices."""
-    return *there.shares, *(shares for _, shares in there.by_numa)
 
 
 def kind_of(request: claims.Request) -> DeviceKind:
@@ -238,15 +223,30 @@ def limits(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> L
     return Limits(tuple(closed), most, tuple(sorted(resources.items())))
 
 
+def limits_with_tied(
+    specs: Specs, tied: Sequence[claims.Request], classes: Classes, catalog: device_catalog.Catalog
+) -> Limits:
+    """Return the `limits` of a pod that also has requests for other drivers' devices in claims that Muster allocates.
+
+    Its rules choose those devices exactly. They also count against their class, which pods with separate claims draw on
+    before kube-scheduler has chosen a device. That count ignores selectors, so that any eviction frees it.
+    """
+    plain = tuple(
+        replace(each, selectors=(), mode="ExactCount", count=1 if each.mode == "All" else each.count) for each in tied
+    )
+    exact, counted = (limits({**specs, "": claims.Spec(tuple(own))}, classes, catalog) for own in (tied, plain))
+    return replace(exact, resources=counted.resources)
+
+
 def _lacking(there: Supply, count: int) -> set[str]:
     return {node for node, devices in there.counts.items() if devices < count}
 
 
-def _closed(nodes: set[str], name: str, tainted: bool = False) -> Iterator[node_constraints.Requirement]:
-    """Yield a requirement that excludes `nodes` for lacking devices of the class `name`, unless `nodes` is empty."""
-    if nodes:
+def _closed(names: set[str], name: str, tainted: bool = False) -> Iterator[node_constraints.Requirement]:
+    """Yield a requirement that excludes the nodes `names` for lacking devices of the class `name`, if there are any."""
+    if names:
         why = f"{TOO_FEW}{name}{' without a taint' if tainted else ''}"
-        yield node_constraints.build_excluded_nodes_requirement(sorted(nodes), why, causes.Source.OTHER_DEVICES)
+        yield node_constraints.build_excluded_nodes_requirement(sorted(names), why, causes.Source.OTHER_DEVICES)
 
 
 def supply(kind: DeviceKind, classes: Classes, catalog: device_catalog.Catalog) -> Supply:
@@ -310,8 +310,7 @@ def _supply(kind: DeviceKind, selectors: tuple[str, ...], classes: Classes, cata
         *(replace(each, names={}) for each in own),
         *device_shares.of_counters(called, divided),
     )
-    by_numa = tuple(device_shares.of_numa_nodes(kind.device_class, every, divided, asked))
-    return replace(there, able=device_shares.able(divided, asked), shares=shares, by_numa=by_numa)
+    return replace(there, able=device_shares.able(divided, asked), shares=shares)
 
 
 def _divided(
@@ -319,16 +318,8 @@ def _divided(
 ) -> Iterator[device_shares.SharedDevice]:
     for device in (device for device in suiting if device.name in group.divided):
         name, usable = (device.driver, device.name), device.name not in barred
-        numa = (
-            device.attributes.get(fields.STANDARD_DOMAIN, {}).get("numaNode") if device.driver == vendors.CPUS else None
-        )
         yield device_shares.SharedDevice(
-            name,
-            group.divided[device.name],
-            group.nodes,
-            usable,
-            device.name in group.counted,
-            numa if isinstance(numa, int) else -1,
+            name, group.divided[device.name], group.nodes, usable, device.name in group.counted
         )
 
 

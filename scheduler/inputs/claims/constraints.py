@@ -1,145 +1,92 @@
-"""Translates the `matchAttribute` and `distinctAttribute` constraints of claims into constraints for the engine.
+"""The `matchAttribute` and `distinctAttribute` constraints of claims, by Kubernetes' rules.
 
-A constraint that every possible choice of devices satisfies is dropped. The engine enforces the others, for the
-attributes that it supports. `gpu_layouts` handles constraints on only some of a pod's GPUs, and `outer_constraints` those
-that enclose a constraint of another scope.
+Every attribute is a set of values: a list has several, and values of different types differ. A constraint that every
+possible choice of devices satisfies is dropped. `constrained_devices` translates the others for the engine.
 """
 
 import itertools
 from collections import Counter
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Container, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from scheduler.core.model import reasons, requests
-from scheduler.core.model.claims import DRIVER
-from scheduler.core.model.devices import WHOLE_GPU_MILLI
 from scheduler.inputs.claims import device_catalog, needs
-from scheduler.inputs.claims.selectors import cel_device
+from scheduler.inputs.claims.selectors import budgets, cel_device
 from scheduler.inputs.objects import claims, device_classes, node_devices, resource_slices
 
-PLANNED = {
-    "numaNode": "numa",
-    "parentUUID": "gpu",
-    "pcieRoot": "pcie_root",
-    "productName": "model",
-    f"{DRIVER}/nvlinkIsland": "nvlink_island",
-    f"{DRIVER}/nvlinkPair": "nvlink_pair",
-    f"{DRIVER}/pcieSwitch": "pcie_switch",
-    f"{DRIVER}/rail": "rail",
-}
-"""Maps each supported ResourceSlice attribute to its name in `requests.DEVICE_ATTRIBUTES`.
+type Identities = Mapping[tuple[str, str], str]
 
-A name without a domain means the same for all drivers.
-"""
+type Values = frozenset[Hashable]
+"""The values of a device's attribute, each with its type. There are none if it lacks the attribute."""
 
-type Devices = tuple[str, bool, int, int]
-"""A constraint's attribute, whether it is a distinct constraint, and the numbers of GPUs and NICs that it covers."""
+VALUE_TYPES = (str, int, bool, cel_device.Version)
 
 
 @dataclass(frozen=True, slots=True)
 class Narrowing:
-    """A claim constraint that actually restricts the choice of devices, with the device requests that it covers."""
+    """A constraint of a claim, with the device requests that it covers."""
 
     claim: str
-    constraint: Mapping[str, Any]
+    attribute: str
+    distinct: bool
     concerned: tuple[needs.Need, ...]
 
     @property
-    def attribute(self) -> str:
-        """Return the published name of the attribute."""
-        return _attribute(self.constraint)
+    def where(self) -> str:
+        """Return the prefix that identifies this constraint in error messages."""
+        return f"claim {self.claim}: constraint on {self.attribute or 'no attribute'}"
 
     @property
-    def distinct(self) -> bool:
-        """Return whether this is a `distinctAttribute` constraint."""
-        return bool(self.constraint.get("distinctAttribute"))
+    def identities(self) -> set[str]:
+        """Return the node-specific attributes, such as UUIDs, that the constraint may read."""
+        texts = [text for need in self.concerned for name, text in need.derived if name == self.attribute]
+        short = self.attribute.rpartition("/")[2]
+        return {name for name in resource_slices.IDENTITIES if name == short or any(name in text for text in texts)}
 
-    @property
-    def scope(self) -> tuple[int, int]:
-        """Return the numbers of GPUs and of NICs that the constraint covers."""
-        return _counts(self.concerned)
-
-
-def of(
-    specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need], catalog: device_catalog.Catalog
-) -> tuple[requests.DeviceConstraint, ...]:
-    """Translate the `matchAttribute` and `distinctAttribute` constraints of a pod's claims for the placement engine.
-
-    Raises
-    ------
-    RequestError
-        A constraint uses an unsupported attribute, or covers only some of the pod's NICs or partitions.
-    """
-    every = _narrowing(specs, wanted, catalog)
-    elsewhere = *_apart(every, wanted), *_outer(every, wanted)
-    sets = Counter(_devices(each) for each in every if each not in elsewhere)
-    gpus, nics = _counts(wanted)
-    for (attribute, distinct, some_gpus, some_nics), count in sets.items():
-        if (some_gpus and some_gpus * count != gpus) or (some_nics and some_nics * count != nics):
-            raise needs.RequestError(
-                f"claims {', '.join(specs)}: constraints on {attribute}",
-                f"are for {some_gpus * count} of the pod's {gpus} GPUs and {some_nics * count} of its "
-                f"{reasons.format_count(nics, 'NIC')}: Muster "
-                "plans equal groups of all of them; write the constraint for every device, or use two pods",
+    def values(
+        self, need: needs.Need, device: cel_device.Device, identities: Identities, budget: budgets.Budget
+    ) -> Values:
+        """Return a device's values of the attribute, which the request may derive. Raises `RequestError`."""
+        if (text := dict(need.derived).get(self.attribute)) is None:
+            return published_values(device, identities, self.attribute)
+        try:
+            return _as_values(
+                budget.evaluate(text, cel_device.identified(device, identities) if identities else device)
             )
-        if distinct and count > 1:
-            raise needs.RequestError(
-                f"claims {', '.join(specs)}: constraints on {attribute}",
-                "each claim requires distinct values separately: put the devices into one claim",
-            )
-    return tuple(
-        sorted(
-            requests.DeviceConstraint(attribute, distinct, some_gpus > 0, some_nics > 0, count)
-            for (attribute, distinct, some_gpus, some_nics), count in sets.items()
-        )
+        except cel_device.MissingField:
+            return frozenset()
+        except (cel_device.CelError, budgets.OverBudget) as error:
+            problem = f"derivedAttributes {self.attribute}: can't be planned by Muster: {error}; rewrite the expression"
+            raise needs.RequestError(need.where, problem) from error
+
+    def holds(self, values: Sequence[Values]) -> bool:
+        """Return whether devices with these values satisfy the constraint together."""
+        if not all(values):
+            return False
+        if self.distinct:
+            return sum(map(len, values)) == len(frozenset[Hashable]().union(*values))
+        return not values or bool(values[0].intersection(*values))
+
+
+def of(specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need]) -> list[Narrowing]:
+    """Return the constraints of a pod's claims that cover any of the requests. One that repeats another is left out."""
+    every = (
+        Narrowing(name, _attribute(constraint), bool(constraint.get("distinctAttribute")), concerned)
+        for name, spec in specs.items()
+        for constraint in spec.constraints
+        if (concerned := tuple(need for need in wanted if need.claim == name and concerns(constraint, need.request)))
     )
+    return list(dict.fromkeys(every))
 
 
-def for_layouts(
-    specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need], catalog: device_catalog.Catalog
+def narrowing(
+    specs: Mapping[str, claims.Spec],
+    wanted: Sequence[needs.Need],
+    catalog: device_catalog.Catalog,
+    only: node_devices.NodeDevices | None = None,
 ) -> list[Narrowing]:
-    """Return the claims' GPU constraints that the placement engine cannot enforce directly.
-
-    `gpu_layouts` resolves them by listing the valid assignments of requests to GPUs.
-    """
-    return _apart(_narrowing(specs, wanted, catalog), wanted)
-
-
-def outer(
-    specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need], catalog: device_catalog.Catalog
-) -> list[Narrowing]:
-    """Return the match constraints that `outer_constraints` resolves, because the engine enforces only one scope."""
-    return _outer(_narrowing(specs, wanted, catalog), wanted)
-
-
-def _outer(every: Sequence[Narrowing], wanted: Sequence[needs.Need]) -> list[Narrowing]:
-    """Return the match constraints on all GPUs or all NICs whose scope is not the one that the engine gets.
-
-    The engine gets the distinct constraints and those on sets of devices, or else the constraints with the widest scope.
-    """
-    apart, (gpus, nics) = _apart(every, wanted), _counts(wanted)
-    rest = [each for each in every if each not in apart]
-    whole = [
-        each
-        for each in rest
-        if _planned(each.attribute) and not each.distinct and each.scope in ((gpus, 0), (0, nics), (gpus, nics))
-        if all(need.kind != "accelerator" for need in each.concerned)
-    ]
-    if len(whole) < len(rest):
-        return whole
-    return [each for each in whole if each.scope != max(other.scope for other in whole)]
-
-
-def _counts(wanted: Sequence[needs.Need]) -> tuple[int, int]:
-    """Return how many GPUs or partitions, and how many NICs, the requests are for."""
-    gpus = sum(need.count for need in wanted if need.kind in ("gpu", "mig"))
-    return gpus, sum(need.count for need in wanted if need.kind == "nic")
-
-
-def _planned(attribute: str) -> str:
-    """Return the engine's name for a published attribute, or "" if the engine does not know it."""
-    return PLANNED.get(attribute) or PLANNED.get(attribute.rpartition("/")[2], "")
+    """Return the constraints that restrict the choice of devices on any node, or on `only` one."""
+    return [rule for rule in of(specs, wanted) if not _always(rule, catalog, only)]
 
 
 def on_suitable_nodes(
@@ -147,19 +94,18 @@ def on_suitable_nodes(
 ) -> tuple[needs.Need, ...] | None:
     """Exclude the nodes whose counted cards could violate a constraint, because the engine does not choose among them.
 
-    Return None if no node is left. Constraints that also cover other devices are left to `of`.
+    Return None if no node is left. Constraints that also cover other devices are left to `constrained_devices`.
     """
-    for name, spec in specs.items():
-        for constraint in spec.constraints:
-            concerned = [need for need in wanted if need.claim == name and concerns(constraint, need.request)]
-            if not _are_counted(concerned):
-                continue
-            suits = _suits_by_node(constraint, concerned, catalog)
-            if not any(suits.values()):
-                return None
-            unsuited = {node for node, does in suits.items() if not does}
-            closed = replace(concerned[0], closed=tuple(sorted(unsuited.union(concerned[0].closed))))
-            wanted = tuple(closed if need is concerned[0] else need for need in wanted)
+    for rule in of(specs, wanted):
+        if not _are_counted(rule.concerned):
+            continue
+        first = next(need for need in wanted if need.where == rule.concerned[0].where)
+        suits = _suits_by_node(rule, catalog)
+        if not any(does for node, does in suits.items() if node not in first.closed):
+            return None
+        unsuited = {node for node, does in suits.items() if not does}
+        closed = replace(first, closed=tuple(sorted(unsuited.union(first.closed))))
+        wanted = tuple(closed if need is first else need for need in wanted)
     return wanted
 
 
@@ -167,13 +113,10 @@ def _are_counted(concerned: Sequence[needs.Need]) -> bool:
     return {need.kind for need in concerned} == {"accelerator"}
 
 
-def _suits_by_node(
-    constraint: Mapping[str, Any], concerned: Sequence[needs.Need], catalog: device_catalog.Catalog
-) -> dict[str, bool]:
+def _suits_by_node(rule: Narrowing, catalog: device_catalog.Catalog) -> dict[str, bool]:
     """Return, for each node that has the requested counted cards, whether every choice of them satisfies a constraint."""
-    asked = sum((Counter(dict(need.cards)) for need in concerned), Counter[str]())
-    closed = {node for need in concerned for node in need.closed}
-    is_by_node = _attribute(constraint).rpartition("/")[2] in resource_slices.IDENTITIES
+    asked = sum((Counter(dict(need.cards)) for need in rule.concerned), Counter[str]())
+    closed = {node for need in rule.concerned for node in need.closed}
     suits: dict[str, bool] = {}
     for device_set, machines in zip(catalog.device_sets, catalog.machines, strict=True):
         cards = {name: each.sort for name, each in device_set.devices.items() if each.kind == "accelerator"}
@@ -184,53 +127,13 @@ def _suits_by_node(
             for pair in itertools.combinations(cards, 2)
             if Counter(cards[name] for name in pair) <= asked  # These two can be chosen together.
         ]
-        for alike in [(own,) for own in machines] if is_by_node else [machines]:
-            does = all(fulfilled(constraint, device_set, alike[0], pair, 2) for pair in pairs)
+        for alike in [(own,) for own in machines] if rule.identities else [machines]:
+            values = {
+                n: published_values(device_set.devices[n].seen, alike[0].identities, rule.attribute) for n in cards
+            }
+            does = all(rule.holds([values[name] for name in pair]) for pair in pairs)
             suits |= {own.topology.name: does for own in alike if own.topology.name not in closed}
     return suits
-
-
-def _narrowing(
-    specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need], catalog: device_catalog.Catalog
-) -> list[Narrowing]:
-    """Return the constraints that restrict the choice of devices. One that repeats another is left out."""
-    every = (
-        Narrowing(name, constraint, concerned)
-        for name, spec in specs.items()
-        for constraint in spec.constraints
-        for concerned in (tuple(need for need in wanted if need.claim == name and concerns(constraint, need.request)),)
-        if not _always(constraint, concerned, catalog)
-    )
-    return list({(each.claim, each.attribute, each.distinct, each.concerned): each for each in every}.values())
-
-
-def _apart(every: Sequence[Narrowing], wanted: Sequence[needs.Need]) -> list[Narrowing]:
-    """Return the GPU-only constraints that the placement engine cannot enforce.
-
-    There are none unless one covers only some GPUs.
-    """
-    gpus = [need for need in wanted if need.kind in ("gpu", "mig")]
-    if any(need.kind == "mig" or not need.claim for need in gpus):
-        return []
-    own = [each for each in every if _planned(each.attribute) and all(need.kind == "gpu" for need in each.concerned)]
-    some = [each for each in own if len(each.concerned) < len(gpus)]
-    if not some or (len(some) == len(every) and _are_equal_sets(some, gpus)):
-        return []
-    return [each for each in own if each.distinct or each in some]
-
-
-def _are_equal_sets(some: Sequence[Narrowing], gpus: Sequence[needs.Need]) -> bool:
-    """Return whether the match constraints split identical whole GPUs into equal-sized sets, the same for all attributes."""
-    sets = {each.concerned for each in some}
-    return (
-        not any(each.distinct for each in some)
-        and {(need.milli, need.models, need.closed) for need in gpus}
-        == {(WHOLE_GPU_MILLI, gpus[0].models, gpus[0].closed)}
-        and Counter(need for concerned in sets for need in concerned) == Counter(gpus)
-        and len({sum(need.count for need in concerned) for concerned in sets}) == 1
-        and len(some) == len({(each.attribute, each.concerned) for each in some})
-        and set(Counter(each.attribute for each in some).values()) == {len(sets)}
-    )
 
 
 def with_attributes(
@@ -241,8 +144,7 @@ def with_attributes(
     Raises
     ------
     RequestError
-        No matching device has the attribute, which is transient (`passing`), or it is one of the claim's derived
-        attributes.
+        No matching device has the attribute, which is transient (`passing`).
     """
 
     def with_alternatives(request: claims.Request) -> claims.Request:
@@ -253,14 +155,13 @@ def with_attributes(
     def narrowed(request: claims.Request, only: bool) -> claims.Request:
         where, own = needs.place(name, request.name), classes.get(request.device_class)
         for attribute in filter(None, (_attribute(each) for each in spec.constraints if concerns(each, request.name))):
-            if attribute in request.derived:
-                problem = f"derivedAttributes {attribute}: can't be planned by Muster; use a published attribute"
-                raise needs.RequestError(where, problem)
+            if attribute in dict(request.derived):
+                continue
             has_it = _published(device_classes.selectors_of(request, classes), attribute, catalog) if own else set()
             if only and has_it == {False}:
                 problem = f"none of the devices that match has {attribute}, which a constraint needs"
                 raise needs.RequestError(where, problem, passing=True)
-            if False in has_it:
+            if False in has_it and request.mode != "All":  # `All` fails on a node where one of them lacks it.
                 domain, _, short = attribute.rpartition("/")
                 request = replace(
                     request, selectors=(*request.selectors, f"{short!r} in device.attributes[{domain!r}]")
@@ -276,9 +177,8 @@ def _published(selectors: tuple[str, ...], attribute: str, catalog: device_catal
         match = catalog.match(device_catalog.DeviceFilter(selectors))
     except device_catalog.SelectorError:
         return set()  # `needs` reports the invalid selectors.
-    domain, _, short = attribute.rpartition("/")
     return {
-        short in device_set.devices[device].seen.attributes.get(domain or device_set.driver, {})
+        _has(device_set.devices[device].seen, attribute)
         for device_set, devices in zip(catalog.device_sets, match.devices, strict=True)
         for device in devices
     }
@@ -289,19 +189,18 @@ def missing_attributes(
 ) -> list[str]:
     """Return the attributes that the claims' constraints use, and that no device of the `nodes` has."""
     there = [
-        (device_set, own)
+        device
         for device_set, machines in zip(catalog.device_sets, catalog.machines, strict=True)
-        for own in itertools.islice((each for each in machines if each.topology.name in nodes), 1)
-    ]
-    used = dict.fromkeys(_attribute(each) for spec in specs.values() for each in spec.constraints)
-    return [
-        attribute
-        for attribute in used
-        if there
-        and all(
-            value(device_set, own, name, attribute) is None for device_set, own in there for name in device_set.devices
+        for node in itertools.islice((each.topology.name for each in machines if each.topology.name in nodes), 1)
+        for device in (
+            *(each.seen for each in device_set.devices.values()),
+            *(each.seen for each in catalog.others.on_node(node).values()),
         )
     ]
+    used = dict.fromkeys(_attribute(each) for spec in specs.values() for each in spec.constraints)
+    asked = (option for spec in specs.values() for each in spec.requests for option in each.alternatives or (each,))
+    derived = {name for option in asked for name, _ in option.derived}
+    return [name for name in used if there and name not in derived and not any(_has(each, name) for each in there)]
 
 
 def _attribute(constraint: Mapping[str, Any]) -> str:
@@ -327,73 +226,54 @@ def concerns(constraint: Mapping[str, Any], request: str) -> bool:
     return not named or request in named or request.partition("/")[0] in named
 
 
-def fulfilled(
-    constraint: Mapping[str, Any],
-    device_set: device_catalog.DeviceSet,
-    own: node_devices.NodeDevices,
-    devices: Sequence[str],
-    total: int,
-) -> bool:
-    """Return whether every choice of `total` of a node's `devices` satisfies a claim constraint."""
-    same, different = constraint.get("matchAttribute"), constraint.get("distinctAttribute")
-    if not same and not different:
-        return False
-    values = [value(device_set, own, device, str(same or different)) for device in devices]
-    if any(published is None for published in values):
-        return False
-    if total <= 1:
-        return True
-    pairs = ((a, b) for i, a in enumerate(values) for b in values[:i])
-    return all(cel_device.same(a, b) is bool(same) for a, b in pairs)
-
-
-def value(device_set: device_catalog.DeviceSet, own: node_devices.NodeDevices, device: str, attribute: str) -> Any:
-    """Return the value of an attribute of a device of a node, None where it has none."""
+def _has(device: cel_device.Device, attribute: str) -> bool:
     domain, _, short = attribute.rpartition("/")
-    published = device_set.devices[device].seen.attributes.get(domain or device_set.driver, {}).get(short)
-    if published is cel_device.IDENTITY:
-        return own.identities.get((device, short))
-    return None if published is cel_device.BROKEN else published
+    return short in device.attributes.get(domain or device.driver, {})
 
 
-def _devices(rule: Narrowing) -> Devices:
-    """Convert a claim constraint to ``(engine attribute, distinct, GPUs, NICs)``, or raise if it is unsupported."""
-    planned = _planned(rule.attribute)
-    if not planned or any(need.kind == "accelerator" for need in rule.concerned):
-        known = ", ".join(sorted(name.rpartition("/")[2] for name in PLANNED))
-        problem = f"it can't be planned by Muster, which chooses GPUs and NICs by {known}"
-        if products := ", ".join(sorted({product for need in rule.concerned for product, _ in need.cards})):
-            problem = f"Muster only counts the {products} cards beside a node's GPUs, and cannot choose among them"
-        raise needs.RequestError(
-            f"claim {rule.claim}: constraint on {rule.attribute or 'no attribute'}", f"{problem}; remove the constraint"
-        )
-    return planned, rule.distinct, *rule.scope
+def published_values(device: cel_device.Device, identities: Identities, attribute: str) -> Values:
+    """Return the values of a device's attribute. `identities` has those that differ from node to node."""
+    domain, _, short = attribute.rpartition("/")
+    published = device.attributes.get(domain or device.driver, {}).get(short)
+    return _as_values(identities.get((device.name, short)) if published is cel_device.IDENTITY else published)
 
 
-def _always(constraint: Mapping[str, Any], concerned: Sequence[needs.Need], catalog: device_catalog.Catalog) -> bool:
-    """Return whether every possible choice of devices, on every node, satisfies a claim constraint."""
-    if _are_counted(concerned):
-        return all(_suits_by_node(constraint, concerned, catalog).values())
-    attribute = _attribute(constraint)
-    total = sum(need.count for need in concerned)
-    possible = _possible(concerned, catalog, attribute)
-    return not concerned or all(
-        fulfilled(constraint, device_set, own, devices, total) for device_set, own, devices in possible
-    )
+def elements(value: Any) -> list[Any]:
+    """Return the elements of a list attribute, or any other value as the only element."""
+    return value if isinstance(value, list) else [value]
+
+
+def _as_values(value: Any) -> Values:
+    return frozenset((type(each).__name__, each) for each in elements(value) if type(each) in VALUE_TYPES)
+
+
+def _always(rule: Narrowing, catalog: device_catalog.Catalog, only: node_devices.NodeDevices | None) -> bool:
+    """Return whether every possible choice of devices satisfies a constraint, on every node or on `only` one."""
+    if any(need.of_other or rule.attribute in dict(need.derived) for need in rule.concerned):
+        return False
+    if _are_counted(rule.concerned):
+        return all(_suits_by_node(rule, catalog).values())
+    is_single = sum(need.rows for need in rule.concerned) == 1
+    for device_set, own, names in _possible(rule, catalog, only):
+        values = [published_values(device_set.devices[name].seen, own.identities, rule.attribute) for name in names]
+        if not (all(values) if is_single else rule.holds(values)):
+            return False
+    return True
 
 
 def _possible(
-    concerned: Sequence[needs.Need], catalog: device_catalog.Catalog, attribute: str
-) -> Iterator[tuple[device_catalog.DeviceSet, node_devices.NodeDevices, list[str]]]:
-    """Yield the nodes that have enough devices for each request in `concerned`, with the matching devices.
+    rule: Narrowing, catalog: device_catalog.Catalog, only: node_devices.NodeDevices | None
+) -> Iterator[tuple[device_catalog.DeviceSet, node_devices.NodeDevices, frozenset[str]]]:
+    """Yield the nodes that have enough devices for each request that a constraint covers, with the matching devices.
 
     Nodes with identical hardware (one `DeviceSet`) differ only in identity attributes, such as UUIDs. For any other
     attribute, one node represents its device set.
     """
-    matches = [(catalog.match(need.wanted).devices, need.count) for need in concerned]
-    single = attribute.rpartition("/")[2] not in resource_slices.IDENTITIES
+    matches = [(catalog.match(need.wanted).devices, need.count) for need in rule.concerned]
     for row, device_set in enumerate(catalog.device_sets):
-        if matches and all(len(devices[row]) >= count for devices, count in matches):
-            suit = sorted({name for devices, _ in matches for name in devices[row]})
-            for own in catalog.machines[row][:1] if single else catalog.machines[row]:
+        if only is not None and catalog.device_set(only) is not device_set:
+            continue
+        if all(len(devices[row]) >= count for devices, count in matches):
+            suit = frozenset[str]().union(*(devices[row] for devices, _ in matches))
+            for own in [only] if only else catalog.machines[row] if rule.identities else catalog.machines[row][:1]:
                 yield device_set, own, suit

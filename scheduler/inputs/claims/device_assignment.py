@@ -4,25 +4,26 @@ import itertools
 import math
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from fractions import Fraction
 from functools import partial
 
-from scheduler.core.model import claims, devices, nodes, reasons
-from scheduler.core.placement.feasibility import matchings
+from scheduler.core.model import claims, device_rules, devices, nodes, quantities, reasons
+from scheduler.core.placement.feasibility import device_search, matchings
 from scheduler.core.snapshot import snapshots
 from scheduler.inputs.claims import (
-    aligned_cpus,
     claim_drivers,
+    constrained_devices,
     constraints,
     device_catalog,
     device_division,
     gpu_layouts,
-    named_nics,
     needs,
     pod_requests,
     request_configs,
     request_policies,
 )
+from scheduler.inputs.claims.other_drivers import named_devices
 from scheduler.inputs.claims.selectors import cel, cel_device
 from scheduler.inputs.objects import node_devices
 
@@ -40,7 +41,9 @@ class _Deal:
     accelerators : dict of product to list of str
     share_ids : list of str
     matched : dict of (claim, request) to list of str
-        Each request's GPUs, if the pod has a `gpu_layouts.Layout`. `gpus` is empty in that case.
+        The devices of each request, if the pod's layout or rules decide them. They are in none of the other lists.
+    others : dict of (claim, request) to list of NamedDevice
+        The devices of other drivers.
     """
 
     gpus: list[str]
@@ -50,11 +53,12 @@ class _Deal:
     accelerators: dict[str, list[str]]
     share_ids: list[str] = field(default_factory=list)
     matched: dict[tuple[str, str], list[str]] = field(default_factory=dict)
+    others: dict[tuple[str, str], list[named_devices.NamedDevice]] = field(default_factory=dict)
 
     def pile(self, need: needs.Need) -> list[str]:
         """Return the mutable list of unassigned devices for a request, or raise `RequestError` if too few remain."""
-        gpus = self.matched.get((need.claim, need.request), self.gpus)
-        pile = {"gpu": gpus, "mig": self.partitions, "nic": self.nics}.get(need.kind)
+        piles = {"gpu": self.gpus, "mig": self.partitions, "nic": self.nics}
+        pile = self.matched.get((need.claim, need.request), piles.get(need.kind))
         if pile is None:
             products = (product for product, count in need.cards for _ in range(count))
             pile = [self.accelerators[product].pop(0) for product in products if self.accelerators.get(product)]
@@ -98,8 +102,9 @@ class Granted:
 
 
 def most_shares(specs: pod_requests.Specs, grant: claims.PodDevices) -> int:
-    """Return how many share ids a pod can need: each request may have a share of each GPU."""
-    return len(grant.gpus) * sum(len(spec.requests) for spec in specs.values())
+    """Return how many share ids a pod can need: each request may have a share of each GPU, or of other devices."""
+    beside = sum(claims.MAX_RESULTS for spec in specs.values() if spec.requests[1:])
+    return len(grant.gpus) * sum(len(spec.requests) for spec in specs.values()) + beside
 
 
 def assign(
@@ -133,7 +138,7 @@ def assign(
     if device_set is None:
         raise needs.RequestError(f"node {own.topology.name}", "publishes no devices", passing=True)
     planned, _ = claim_drivers.split(specs, classes, catalog)
-    node, cpus = _Node(device_set, own, planned), aligned_cpus.of(specs, planned, classes, catalog)
+    node = _Node(device_set, own, planned, catalog)
     problem: needs.RequestError | None = None
     for wanted in pod_requests.choices(planned, classes, catalog):
         try:
@@ -141,9 +146,7 @@ def assign(
                 if not rule.matches_value(own.topology.name):
                     raise needs.RequestError(f"node {own.topology.name}", rule.passing, passing=True)
             owners = device_division.choose_owners(catalog, own.topology, granted.grant, wanted)
-            deal = _dealt(node, granted, wanted, gpu_layouts.of(planned, wanted, catalog), owners)
-            rows = _rows(node, wanted, deal)
-            return aligned_cpus.added(rows, cpus, own.topology, deal.share_ids)
+            return _rows(node, wanted, _dealt(node, granted, wanted, gpu_layouts.of(planned, wanted, catalog), owners))
         except needs.RequestError as error:
             problem = problem or error
     raise problem or needs.RequestError(f"node {own.topology.name}", "no request is left to serve", passing=True)
@@ -156,17 +159,11 @@ class _Node:
     device_set: device_catalog.DeviceSet
     own: node_devices.NodeDevices
     specs: pod_requests.Specs
+    catalog: device_catalog.Catalog
 
-    def agrees(self, need: needs.Need, name: str, rows: Sequence[claims.Allocation]) -> bool:
-        """Return whether a device matches a request's selectors and, together with `rows`, its claim's constraints."""
-        if name not in self.device_set.devices or not _selected(need, self.device_set.devices[name].seen, self.own):
-            return False
-        for constraint in self.specs[need.claim].constraints:
-            if constraints.concerns(constraint, need.request):
-                others = [row.device for row in rows if constraints.concerns(constraint, row.request)]
-                if not constraints.fulfilled(constraint, self.device_set, self.own, [*others, name], len(others) + 1):
-                    return False
-        return True
+    def suits(self, need: needs.Need, name: str) -> bool:
+        """Return whether the node publishes a device, and it matches a request's selectors."""
+        return name in self.device_set.devices and _selected(need, self.device_set.devices[name].seen, self.own)
 
 
 def _rows(node: _Node, wanted: Sequence[needs.Need], deal: _Deal) -> dict[str, tuple[claims.Allocation, ...]]:
@@ -175,22 +172,30 @@ def _rows(node: _Node, wanted: Sequence[needs.Need], deal: _Deal) -> dict[str, t
     Raise `RequestError` if a device is missing, left over, or violates a selector or constraint.
     """
     rows: dict[str, list[claims.Allocation]] = {name: [] for name in node.specs}
-    # A request for a specific NIC has no choice. Assign it before the GPU that must share an attribute with it.
-    for need in sorted(wanted, key=lambda need: need.kind != "nic") if named_nics.differ(wanted) else wanted:
+    given: dict[needs.Need, list[tuple[cel_device.Device, constraints.Identities]]] = {need: [] for need in wanted}
+    name_of_node = node.own.topology.name
+    for need in wanted:
         # The node may have changed since planning, so that the count planned for `allocationMode: All` is now wrong.
         if node.own.topology.name in need.closed:
             raise needs.RequestError(need.where, "other devices match on this node than the plan has", passing=True)
-        own_rows, pile = rows[need.claim], deal.pile(need)
-        for _ in range(need.rows):
-            name = deal.take(need, pile, partial(node.agrees, need, rows=own_rows))
+        for other in deal.others.get((need.claim, need.request), ()):
+            rows[need.claim].append(_row_of_other(need, other, name_of_node, deal.share_ids))
+            given[need].append((other.seen, node.catalog.others.identities(name_of_node, other)))
+        pile = [] if need.of_other else deal.pile(need)
+        for _ in range(0 if need.of_other else need.rows):
+            name = deal.take(need, pile, partial(node.suits, need))
             _check_suits(need, node.device_set, node.own, name)
-            own_rows.append(_row(need, node.device_set, node.own, name, deal.share_ids))
+            rows[need.claim].append(_row(need, node.device_set, node.own, name, deal.share_ids))
+            given[need].append((node.device_set.devices[name].seen, node.own.identities))
     if deal.rest():
         problem = f"the plan has {', '.join(deal.rest())}, which no request asks for"
         raise needs.RequestError(f"node {node.own.topology.name}", problem, passing=True)
-    for name, spec in node.specs.items():
-        _check_constraints(name, spec.constraints, node.device_set, node.own, rows[name])
-    return {name: tuple(given) for name, given in rows.items() if given}
+    for rule in constraints.of(node.specs, wanted):
+        covered, budget = [(need, *each) for need in rule.concerned for each in given[need]], node.catalog.budget()
+        if not rule.holds([rule.values(*each, budget) for each in covered]):
+            problem = f"{', '.join(device.name for _, device, _ in covered)} of node {name_of_node} do not fulfil it"
+            raise needs.RequestError(rule.where, problem, passing=True)
+    return {name: tuple(own) for name, own in rows.items() if own}
 
 
 def _selected(need: needs.Need, device: cel_device.Device, own: node_devices.NodeDevices) -> bool:
@@ -232,8 +237,8 @@ def _dealt(
         parts = _partitions(machine, grant, wanted)
     except claims.ClaimError as error:
         raise needs.RequestError(f"node {machine.name}", str(error), passing=True) from error
-    return _Deal(
-        gpus=[] if layouts else gpus,
+    deal = _Deal(
+        gpus=gpus,
         partitions=[
             next((name for name in part.possible_device_names if name in node.device_set.devices), part.device_name)
             for part in parts
@@ -242,8 +247,63 @@ def _dealt(
         owners=owners,
         accelerators=_cards(machine, granted),
         share_ids=list(granted.share_ids),
-        matched=_matched(node, gpus, grant.milli, layouts, owners) if layouts else {},
     )
+    rules = constraints.narrowing(node.specs, wanted, node.catalog, node.own)
+    is_on_one_gpu = constraints.on_one_gpu(node.specs, wanted)
+    fitting = [each for each in layouts if (len(each.loads), each.milli) == (len(gpus), grant.milli)]
+    ruled = [
+        constrained_devices.Translation(slots, rules, node.catalog)
+        for layout in (fitting if layouts else [None])
+        for slots in (constrained_devices.slots_of(wanted, layout, is_on_one_gpu),)
+        if constrained_devices.are_needed(slots, rules, layout)
+    ]
+    if ruled and not any(_match_by_rules(node, grant, each, deal) for each in ruled):
+        where = rules[0].where if rules else f"claim {wanted[0].claim}"
+        problem = f"{', '.join(deal.rest())} of node {machine.name} do not fulfil it"
+        raise needs.RequestError(where, problem, passing=True)
+    if layouts and not ruled:
+        deal.gpus, deal.matched = [], _matched(node, gpus, grant.milli, layouts, owners)
+    return deal
+
+
+def _match_by_rules(
+    node: _Node, grant: claims.PodDevices, translation: constrained_devices.Translation, deal: _Deal
+) -> bool:
+    """Decide which of a grant's devices serve each request of a pod with rules. Return False if they cannot."""
+    rules, behind = translation.for_node(node.catalog.row_of(node.own), node.own)
+    problem, slots = device_search.prepare(rules), translation.slots
+    granted = Counter((device_rules.GPU, gpu) for gpu in [gpu for gpu, _ in grant.partitions] or grant.gpus)
+    granted.update((device_rules.NIC, nic.index) for nic in node.own.topology.nics if grant.nic_mask >> nic.index & 1)
+    granted.update({(name, -1): n for name, n in (grant.resources if isinstance(grant, snapshots.Grant) else ())})
+    places = {name: place for place, name in enumerate((*deal.gpus, *deal.nics))}
+
+    def rank(chosen: device_search.Chosen) -> device_search.Key:
+        if not isinstance(name := behind[chosen.request][chosen.candidate], str):
+            return (0, chosen.candidate)
+        preference = device_division.preference_key(deal.owners, slots[chosen.request].served[0])
+        return preference(name), places.get(name, len(places))
+
+    def realise(
+        picks: Sequence[device_search.Pick], free: Mapping[device_search.Stock, int], _: object
+    ) -> tuple[device_search.Key, list[device_search.Chosen]]:
+        chosen = list(device_search.deal(problem, picks, free, rank))
+        return (sum(rank(each)[0] for each in chosen), *(rank(each)[1] for each in sorted(chosen))), chosen
+
+    chosen = device_search.Chooser(problem, dict(granted)).choose(rank, realise)
+    for request, candidate in sorted(chosen or (), key=rank):
+        device, served = behind[request][candidate], slots[request].served
+        if not isinstance(device, str):
+            deal.others.setdefault((served[0].claim, served[0].request), []).append(device)
+            continue
+        pile = {"gpu": deal.gpus, "mig": deal.partitions, "nic": deal.nics}[served[0].kind]
+        if served[0].kind == "mig" and (served[1:] or served[0].rows > served[0].count):
+            continue  # The partitions of a GPU have different profiles, so the selectors decide.
+        if served[0].kind == "mig":
+            device = next(name for name in pile if devices.parent_device_name(name) == device)
+        pile.remove(device)
+        for need in served:
+            deal.matched.setdefault((need.claim, need.request), []).append(device)
+    return chosen is not None
 
 
 def _cards(machine: nodes.NodeTopology, granted: Granted) -> dict[str, list[str]]:
@@ -345,10 +405,8 @@ def _row(
     if device_set.devices[name].seen.multiple:
         if not share_ids:
             raise ValueError(f"{name} of node {own.topology.name}: no share id is left for it")
-        share_id, consumed = (
-            share_ids.pop(0),
-            dict(_consumed(need, device_set.devices[name])) | {claims.MILLI: need.milli},
-        )
+        consumed = {key: math.ceil(amount) for key, amount in _consumed(need, device_set.devices[name].divided)}
+        share_id, consumed[claims.MILLI] = share_ids.pop(0), need.milli
     elif need.kind == "gpu" and need.milli < devices.WHOLE_GPU_MILLI:
         raise needs.RequestError(
             need.where, f"{name} of node {own.topology.name} can only be allocated whole", passing=True
@@ -358,10 +416,27 @@ def _row(
     return claims.Allocation(driver, own.topology.name, name, need.request, share_id, amounts, sharing=sharing)
 
 
-def _consumed(need: needs.Need, device: device_catalog.PublishedDevice) -> Iterator[tuple[str, int]]:
-    """Yield how much of each device capacity a request consumes, as kube-scheduler counts it, rounded up."""
-    taken = request_policies.consumed(device.divided, need.consumed) or {}
-    return ((name, math.ceil(amount)) for name, amount in taken.items() if amount)
+def _row_of_other(
+    need: needs.Need, device: named_devices.NamedDevice, node: str, share_ids: list[str]
+) -> claims.Allocation:
+    """Build the allocation result for another driver's device."""
+    row = claims.Allocation(device.seen.driver, device.pool_on(node), device.seen.name, need.request)
+    if not device.seen.multiple:
+        return row
+    nano = quantities.NANO
+    amounts = sorted((name, math.ceil(amount / nano) * nano) for name, amount in _consumed(need, device.capacities))
+    return replace(
+        row,
+        share_id=share_ids.pop(0),
+        consumed=tuple((name, int(amount)) for name, amount in amounts),
+        fractions=tuple((name, amount % 1) for name, amount in amounts if amount % 1),
+    )
+
+
+def _consumed(need: needs.Need, capacities: request_policies.Capacities) -> Iterator[tuple[str, Fraction]]:
+    """Yield how much of each device capacity a request consumes, as kube-scheduler counts and spells it."""
+    taken = request_policies.consumed(capacities, need.consumed) or {}
+    return ((capacities[name].spelling, amount) for name, amount in taken.items() if amount)
 
 
 def _check_suits(
@@ -379,19 +454,3 @@ def _check_suits(
         if not suits:
             problem = f"{name} of node {own.topology.name} does not match {text!r}"
             raise needs.RequestError(need.where, problem, passing=True)
-
-
-def _check_constraints(
-    name: str,
-    rules: Sequence[Mapping[str, object]],
-    device_set: device_catalog.DeviceSet,
-    own: node_devices.NodeDevices,
-    rows: Sequence[claims.Allocation],
-) -> None:
-    """Raise `RequestError` if the devices allocated to a claim violate one of its constraints."""
-    for constraint in rules:
-        concerned = [row.device for row in rows if constraints.concerns(constraint, row.request)]
-        if concerned and not constraints.fulfilled(constraint, device_set, own, concerned, len(concerned)):
-            attribute = constraint.get("matchAttribute") or constraint.get("distinctAttribute")
-            problem = f"{', '.join(concerned)} of node {own.topology.name} do not fulfil it"
-            raise needs.RequestError(f"claim {name}: constraint on {attribute}", problem, passing=True)

@@ -8,17 +8,20 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
 
-from scheduler.core.model import claims, devices, requests
+from scheduler.core.model import claims, devices, node_constraints, requests
 from scheduler.core.model.nodes import NodeTopology
 from scheduler.core.snapshot import subsets, wiring
 from scheduler.inputs.claims import request_policies
-from scheduler.inputs.claims.other_drivers import shared_counters
+from scheduler.inputs.claims.other_drivers import named_devices, shared_counters
 from scheduler.inputs.claims.selectors import budgets, cel, cel_device
 from scheduler.inputs.objects import node_devices, node_selection, resource_slices
 
 type Key = tuple[object, ...]
 
 type Taints = tuple[tuple[str, resource_slices.DeviceTaint], ...]
+
+
+type ShareSize = tuple[int, tuple[str, ...], tuple[str, ...]]
 
 
 class SelectorError(ValueError):
@@ -207,16 +210,18 @@ class Catalog:
         The cache of `needs` for translated filters.
     supplies : dict
         The cache of `claim_drivers.supply`.
-    shares : dict of (DeviceFilter, milli) to dict of model to milli
-        A cache of the size of a share on each GPU model.
-    groups : dict of attribute to dict of node to tuple of frozenset of str
-        A cache of the GPUs that have equal values of an attribute.
+    shares : dict of (DeviceFilter, milli) to tuple of (milli, models, exclusions)
+        A cache of the sizes that a share has, each with the GPUs on which it has that size.
+    others : NamedDevices
+        Those of the `foreign` devices that Muster can allocate in one claim with its own.
     doubles : mapping of (driver, pool, device) to nodes
         Other drivers' devices that several nodes publish as their own. kube-scheduler allocates each only once.
     layouts : mapping of (node, driver, pool) to Layout
         The counters that other drivers' devices share.
     pod_requests : dict
         The cache of `pod_requests`, keyed by the content of the claims.
+    narrowed_by_labels : set of NodeConstraints
+        The node selections for which `pod_requests` has dropped an alternative, so that node labels matter.
     plugin_slices : frozenset of str
         The extended resources that count partitions or time slices on some node.
     too_costly : dict
@@ -233,12 +238,13 @@ class Catalog:
     _row: Mapping[Key, int] = field(default_factory=dict)
     _matches: dict[DeviceFilter, Match] = field(default_factory=dict)
     supplies: dict[Key, object] = field(default_factory=dict)
-    shares: dict[tuple[DeviceFilter, int], dict[str, int]] = field(default_factory=dict)
-    groups: dict[str, dict[str, tuple[frozenset[str], ...]]] = field(default_factory=dict)
+    shares: dict[tuple[DeviceFilter, int], tuple[ShareSize, ...]] = field(default_factory=dict)
+    others: named_devices.NamedDevices = field(default_factory=named_devices.NamedDevices)
     doubles: Mapping[tuple[str, str, str], list[str]] = field(default_factory=dict)
     layouts: Mapping[tuple[str, str, str], shared_counters.Layout] = field(default_factory=dict)
     plugin_slices: frozenset[str] = field(default=frozenset(), kw_only=True)
     pod_requests: dict[bytes, tuple[requests.PodRequest, ...]] = field(default_factory=dict, init=False)
+    narrowed_by_labels: set[node_constraints.NodeConstraints] = field(default_factory=set, init=False)
     too_costly: dict[bytes, bool] = field(default_factory=dict, kw_only=True)
     _link_tables: dict[Key, subsets.GpuSubsetTables] = field(default_factory=dict, init=False)
 
@@ -258,6 +264,22 @@ class Catalog:
         """Return the device description that a node shares with identical nodes, or None if it publishes no devices."""
         row = self._row.get(_key(machine))
         return None if row is None else self.device_sets[row]
+
+    def row_of(self, machine: node_devices.NodeDevices) -> int:
+        """Return the position of the device set of a node that publishes devices."""
+        return self._row[_key(machine)]
+
+    def match_others(self, selectors: tuple[str, ...]) -> Mapping[str, tuple[named_devices.NamedDevice, ...]]:
+        """Return the devices in `others` that match CEL selectors, by node."""
+        return self.others.matching(selectors, self.budget()) if self.others.slices else {}
+
+    def is_for_others(self, selectors: tuple[str, ...]) -> bool:
+        """Return whether CEL selectors match devices in `others`, and none that the engine has as GPUs, NICs or cards."""
+        try:
+            is_ours = not self.others.slices or self.match(DeviceFilter(selectors)).most
+        except SelectorError:
+            return False
+        return not is_ours and bool(self.match_others(selectors))
 
     def link_tables(self, machine: NodeTopology) -> subsets.GpuSubsetTables:
         """Return the tables of how well a node's devices are connected, caching them for identically wired nodes."""
@@ -381,6 +403,9 @@ def of(
     )
     device_sets = tuple(known.get(id(alike[0])) or _decode_device_set(alike[0]) for alike in grouped.values())
     rows = {key: row for row, key in enumerate(grouped)}
+    doubles = _doubles(slices)
+    shared = {(driver, pool) for driver, pool, _ in doubles}
+    local = (part for part in slices if part.node and not part.problem and part.driver not in drivers)
     catalog = Catalog(
         device_sets=device_sets,
         machines=tuple(map(tuple, grouped.values())),
@@ -390,7 +415,8 @@ def of(
         foreign=(*_foreign(slices), *_remote(slices, labels or {})),
         nodes=tuple([machine.topology.name for machine in machines]),
         _row=rows,
-        doubles=_doubles(slices),
+        others=named_devices.NamedDevices([part for part in local if (part.driver, part.pool) not in shared]),
+        doubles=doubles,
         layouts=shared_counters.layouts(slices),
     )
     if before and before.too_costly and catalog.size >= before.size:  # Each refusal would cost a whole budget again.

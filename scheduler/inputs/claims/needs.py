@@ -1,7 +1,6 @@
-"""Translates one device request of a claim into a `Need`: a count of GPUs, MIG partitions, NICs or accelerators."""
+"""Translates one device request of a claim into a `Need`: a count of GPUs, MIG partitions, NICs or other devices."""
 
 import itertools
-import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -9,7 +8,7 @@ from fractions import Fraction
 
 from scheduler.core.model import devices, node_constraints, quantities
 from scheduler.core.model.claims import DRIVER, MAX_RESULTS, MILLI, Partition
-from scheduler.inputs.claims import device_catalog, request_policies
+from scheduler.inputs.claims import device_catalog, share_sizes
 from scheduler.inputs.objects import claims, device_classes, sharing_configs
 
 type Classes = Mapping[str, device_classes.DeviceClass]
@@ -45,7 +44,8 @@ class Need:
     claim, request : str
         The request is named as in allocation results: ``request`` or ``request/alternative``.
     kind : str
-        ``gpu``, ``mig``, ``nic``, or ``accelerator`` for cards that are only counted; see `accelerator_cards`.
+        ``gpu``, ``mig``, ``nic``, ``accelerator`` for cards that are only counted (see `accelerator_cards`), or ``other``
+        for the devices of any other driver.
     models : tuple of str or None
         The sorted matching GPU models, or None for any.
     sort : str
@@ -67,6 +67,10 @@ class Need:
         Whether it matches only cards of ``accelerator.muster.dev``.
     cards : tuple of (str, int)
         For the kind ``accelerator``, how many of the `count` cards are of each product.
+    derived : tuple of (str, str)
+        The request's derived attributes.
+    of_other : Request or None
+        For the kind ``other``, the request as it is written.
     """
 
     claim: str
@@ -83,6 +87,13 @@ class Need:
     config: sharing_configs.Config | None = field(default=None, hash=False)
     is_for_cards: bool = False
     cards: tuple[tuple[str, int], ...] = ()
+    derived: tuple[tuple[str, str], ...] = ()
+    of_other: claims.Request | None = field(default=None, hash=False)
+
+    @property
+    def takes_all(self) -> bool:
+        """Return whether it is for all of another driver's matching devices. Their number depends on the node."""
+        return self.of_other is not None and self.of_other.mode == "All"
 
     @property
     def sharing(self) -> str:
@@ -113,6 +124,11 @@ def listed(wanted: Sequence[Need], remark: Callable[[Need], str] = lambda _: "")
         phrases.append(first.where + remark(first))
         phrases += [(f"request {need.request}" if claim else need.where) + remark(need) for need in rest]
     return " and ".join(phrases)
+
+
+def select_different_devices(wanted: Sequence[Need]) -> bool:
+    """Return whether requests exclude different GPUs or NICs of some node."""
+    return len({tuple(name for name in need.closed if "/" in name) for need in wanted}) > 1
 
 
 def choices_of(
@@ -156,7 +172,7 @@ def _choices(name: str, request: claims.Request, classes: Classes, catalog: devi
                 raise
             lacking[alternative.name] = error
             continue
-        possible += [need for need in choices if catalog.match(need.wanted).most >= need.count]
+        possible += [need for need in choices if need.of_other or catalog.match(need.wanted).most >= need.count]
     if not possible:
         tried = ", ".join(alternative.name for alternative in request.alternatives)
         why = "".join(f"; {alternative}: {error.problem}" for alternative, error in lacking.items())
@@ -181,8 +197,11 @@ def exact_choices(
     if own is None:
         problem = f"there is no DeviceClass {request.device_class}; create it, or name another in deviceClassName"
         raise RequestError(where, problem, passing=True)
+    selectors = device_classes.selectors_of(request, classes)
+    if name and catalog.is_for_others(selectors):
+        return (_of_other_driver(name, request, selectors),)
     milli, rest = _shares(where, request)
-    wanted = device_catalog.DeviceFilter(device_classes.selectors_of(request, classes), rest)
+    wanted = device_catalog.DeviceFilter(selectors, rest)
     try:
         match = catalog.match(wanted)
     except device_catalog.SelectorError as error:
@@ -203,6 +222,13 @@ def exact_choices(
     each = (_of_filter(name, request, replace(wanted, profile=profile), milli, catalog) for profile in match.profiles)
     alike = tuple(itertools.chain.from_iterable(each))
     return tuple(_all_partitions(alike, wanted, catalog)) if request.mode == "All" else alike
+
+
+def _of_other_driver(name: str, request: claims.Request, selectors: tuple[str, ...]) -> Need:
+    wanted = device_catalog.DeviceFilter(selectors, tuple(_capacities(place(name, request.name), request)))
+    count, whole = 1 if request.mode == "All" else request.count, devices.WHOLE_GPU_MILLI
+    need = Need(name, request.name, "other", count, None, "", whole, wanted.capacity, wanted)
+    return replace(need, derived=request.derived, of_other=request)
 
 
 def _whole_or_counted(
@@ -337,6 +363,7 @@ def _of_filter(
         wanted=wanted,
         closed=closed,
         is_for_cards=match.are_cards,
+        derived=request.derived,
     )
     is_all = request.mode == "All"
     # Without a capacity request, `All` means whole GPUs, even on a node that has only one.
@@ -345,7 +372,7 @@ def _of_filter(
     if kind == "accelerator":
         return _by_product(tuple(counted), match, catalog)
     if 0 < milli < devices.WHOLE_GPU_MILLI:
-        return tuple(share for each in counted for share in _shares_by_model(each, milli, catalog))
+        return tuple(share for each in counted for share in _shares_by_size(each, milli, catalog))
     return tuple(counted)
 
 
@@ -427,18 +454,22 @@ def as_published(choices: Sequence[Need], catalog: device_catalog.Catalog, only:
     shared: list[Need] = []
     for need in choices:
         divided = need.kind == "gpu" and not need.sized and (need.consumed or (only and need.count == 1))
-        shared += _shares_by_model(need, 0, catalog) if divided else (need,)
+        shared += _shares_by_size(need, 0, catalog) if divided else (need,)
     return tuple(shared)
+
+
+def _capacities(where: str, request: claims.Request) -> Iterator[tuple[str, Fraction]]:
+    for name, text in request.capacity:
+        try:
+            yield name, quantities.parse(text)
+        except quantities.QuantityError as error:
+            raise RequestError(where, f"capacity.requests.{name}: {error}") from error
 
 
 def _shares(where: str, request: claims.Request) -> tuple[int, tuple[tuple[str, Fraction], ...]]:
     """Parse `capacity.requests` into the milli-GPUs per device (0 if not requested) and the other capacities."""
     milli, rest = 0, []
-    for name, text in request.capacity:
-        try:
-            amount = quantities.parse(text)
-        except quantities.QuantityError as error:
-            raise RequestError(where, f"capacity.requests.{name}: {error}") from error
+    for name, amount in _capacities(where, request):
         if name in (MILLI, f"{DRIVER}/{MILLI}"):
             milli = max(1, -int(-amount // 1))
         else:
@@ -448,36 +479,17 @@ def _shares(where: str, request: claims.Request) -> tuple[int, tuple[tuple[str, 
     return milli, tuple(rest)
 
 
-def _share_sizes(need: Need, milli: int, catalog: device_catalog.Catalog) -> dict[str, int]:
-    """Return the milli-GPUs that a request consumes on each GPU model. `milli` is its explicit amount, or 0.
+def _shares_by_size(need: Need, milli: int, catalog: device_catalog.Catalog) -> Iterator[Need]:
+    """Yield a variant of a fractional GPU request for each size that it has on different GPUs.
 
-    A grant tracks one number per GPU, so the size is the largest fraction that the request takes of any capacity.
-    """
-    asked = (*need.consumed, (MILLI, Fraction(milli))) if milli else need.consumed
-    sizes: dict[str, int] = {}
-    for device_set, names in zip(catalog.device_sets, catalog.match(need.wanted).devices, strict=True):
-        for device in (device_set.devices[name] for name in names):
-            if device.divided or not milli:
-                part = request_policies.largest_part(device.divided, asked)
-            else:  # The device is not shareable. The size only explains why the pod waits.
-                part = max(device.part(device_set.driver, capacity, amount) for capacity, amount in asked)
-            size = min(math.ceil(part * devices.WHOLE_GPU_MILLI), devices.WHOLE_GPU_MILLI)
-            sizes[device.sort] = max(1, milli, size, sizes.get(device.sort, 0))
-    return sizes
-
-
-def _shares_by_model(need: Need, milli: int, catalog: device_catalog.Catalog) -> Iterator[Need]:
-    """Yield a variant of a fractional GPU request for each share size that it has on different GPU models.
-
-    The size covers the requested memory. The largest share comes first, because it uses the smallest GPUs.
+    `milli` is its explicit amount, or 0.
     """
     if (need.wanted, milli) not in catalog.shares:
-        catalog.shares[need.wanted, milli] = _share_sizes(need, milli, catalog)
+        catalog.shares[need.wanted, milli] = share_sizes.of(need.wanted, milli, catalog)
     sizes = catalog.shares[need.wanted, milli]
-    distinct = sorted(set(sizes.values()), reverse=True)
-    for size in distinct:
-        models = tuple(sorted(model for model, own in sizes.items() if own == size))
-        yield replace(need, milli=size, models=need.models if len(distinct) == 1 else models)
+    for size, models, closed in sizes:
+        others = tuple(sorted({*need.closed, *closed}))
+        yield replace(need, milli=size, models=need.models if len(sizes) == 1 else models, closed=others)
 
 
 def _all_of_a_node(need: Need, match: device_catalog.Match, catalog: device_catalog.Catalog) -> Iterator[Need]:

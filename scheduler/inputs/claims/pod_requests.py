@@ -2,7 +2,7 @@
 
 import itertools
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Protocol
 
@@ -11,22 +11,28 @@ import msgspec
 from scheduler.core.model import devices, levels, names, node_constraints, requests
 from scheduler.core.model.claims import Partition
 from scheduler.inputs.claims import (
-    aligned_cpus,
     claim_drivers,
     claim_sizes,
+    constrained_devices,
     constraints,
     device_catalog,
     gpu_layouts,
-    named_nics,
     needs,
-    outer_constraints,
     passthrough_requests,
     plugin_requests,
     request_configs,
     selector_costs,
 )
 from scheduler.inputs.claims.needs import RequestError
-from scheduler.inputs.objects import device_classes, extended_claims, node_selection, pods, sharing_configs
+from scheduler.inputs.objects import (
+    device_classes,
+    extended_claims,
+    node_devices,
+    node_selection,
+    nodes,
+    pods,
+    sharing_configs,
+)
 from scheduler.inputs.objects.claims import Claim, Request, Spec, read_spec
 
 type Key = tuple[str, str]
@@ -42,6 +48,12 @@ class Fleet(Protocol):
 
     def catalog(self) -> device_catalog.Catalog:
         """Return the distinct published devices."""
+
+    def machines(self) -> Iterable[node_devices.NodeDevices]:
+        """Return all nodes with their devices."""
+
+    def node(self, name: str) -> nodes.Node | None:
+        """Return a node with all its labels."""
 
     def offered(self, resource: str) -> int:
         """Return the smallest amount of an extended resource on any GPU node."""
@@ -112,11 +124,40 @@ def of(
         every = _cached(catalog, of_devices, for_devices)
         if named := pod.nodes.pinned_node_names:
             _check_named_nodes(named, every, specs, classes, catalog)
-        ways = (_for_pod(way, pod) for way in every)
+        ways = (_for_pod(way, pod) for way in _on_selected_nodes(every, pod.nodes, fleet))
         preferred, *others = itertools.islice(dict.fromkeys(ways), MAX_CHOICES)
         return (replace(preferred, alternatives=tuple(others), mixes=True) if others else preferred,)
 
     return _cached(catalog, of_devices + of_node, for_pod)[0]
+
+
+def _on_selected_nodes(
+    options: Sequence[requests.PodRequest], selection: node_constraints.NodeConstraints, fleet: Fleet
+) -> Sequence[requests.PodRequest]:
+    """Drop the options whose GPUs are on none of the nodes that a pod selects, unless that leaves none.
+
+    A quota is charged for the largest option, so one that the pod cannot get must not count.
+    """
+    if len(options) < 2 or not (terms := node_selection.asked_by(selection.user_declared_constraints)):
+        return options
+    selected = [
+        machine
+        for machine in (own.topology for own in fleet.machines())
+        if (node := fleet.node(machine.name)) and node_selection.selects(terms, node.name, dict(node.labels))
+    ]
+
+    def is_offered(option: requests.PodRequest) -> bool:
+        closed = set(option.nodes.closed)
+        gpus = (gpu for machine in selected if machine.name not in closed for gpu in machine.gpus)
+        matching = (gpu for gpu in gpus if not option.gpu_models or gpu.model.name in option.gpu_models)
+        return any(
+            not option.mig or (gpu.mig_enabled and gpu.model.mig_layouts_by_slice_mask(option.mig)) for gpu in matching
+        )
+
+    offered = [each for each in options if not each.gpus or is_offered(each)]
+    if 0 < len(offered) < len(options):
+        fleet.catalog().narrowed_by_labels.add(selection)
+    return offered or options
 
 
 def _check_named_nodes(
@@ -141,7 +182,8 @@ def _check_named_nodes(
     planned, _ = claim_drivers.split(specs, classes, catalog)
     there = device_catalog.of(machines, catalog.drivers)
     try:
-        constraints.of(planned, choices(planned, classes, there)[0], there)
+        wanted = choices(planned, classes, there)[0]
+        constrained_devices.Translation((), constraints.narrowing(planned, wanted, there), there)
     except RequestError as error:
         if not error.passing:
             raise
@@ -173,8 +215,7 @@ def _device_requests(
     selector_costs.check(specs, classes, catalog)
     planned, left = claim_drivers.split(specs, classes, catalog)
     passthrough_requests.check_apart(planned, left, classes, catalog)
-    cpus = aligned_cpus.of(specs, planned, classes, catalog)
-    limits = claim_drivers.limits({**left, **aligned_cpus.as_claims(cpus)}, classes, catalog)
+    limits = claim_drivers.limits(left, classes, catalog)
     of_plugins = tuple(
         each for each in extended if each[1] and plugin_requests.is_left_to_plugin(each[0], classes, catalog)
     )
@@ -184,18 +225,14 @@ def _device_requests(
     possible = [(choice, more) for choice, more in every if gpu_layouts.are_possible((*choice, *more), catalog)]
     for choice, by_class in possible or every:
         try:
-            wanted = named_nics.joined(claim_sizes.narrowed(choice, catalog), catalog)
-            rules = constraints.of(planned, wanted, catalog)
-            together = _together(wanted) if constraints.on_one_gpu(planned, wanted) else wanted
-            layouts = gpu_layouts.of(planned, [*together, *by_class], catalog)
-            if not layouts:
-                request_configs.check_daemons((need,) for need in wanted if need.config for _ in range(need.rows))
-            able = request_configs.requirements([*wanted, *by_class], catalog)
-            options = [_laid_out(where, together, rules, layout) for layout in layouts]
-            options = options or [_merged(where, [*together, *by_class], rules)]
-            options = outer_constraints.resolved(options, planned, wanted, catalog)
-            options = [aligned_cpus.tied(option, cpus, wanted, catalog) for option in options]
-            merged += [replace(option, nodes=replace(option.nodes, selector=able)) for option in options]
+            wanted = [*claim_sizes.narrowed(choice, catalog), *by_class]
+            able = request_configs.requirements(wanted, catalog)
+            tied = [need.of_other for need in wanted if need.of_other]
+            both = claim_drivers.limits_with_tied(left, tied, classes, catalog) if tied else limits
+            merged += [
+                replace(option, nodes=replace(option.nodes, selector=(*able, *both.closed)), resources=both.resources)
+                for option in _options(where, planned, wanted, catalog)
+            ]
         except RequestError:
             if not merged:
                 raise
@@ -205,16 +242,32 @@ def _device_requests(
         max(option.gpus, option.nics, *(count for _, count in option.accelerators)) > MAX_DEVICES for option in merged
     ):
         raise RequestError(where, f"requests more than {MAX_DEVICES} devices: request at most those of one node")
+    others = {need.where for choice, _ in every for need in choice if need.of_other}
     return tuple(
         replace(
             option,
-            nodes=replace(option.nodes, selector=(*option.nodes.selector, *limits.closed)),
-            resources=tuple(sorted((*counted, *limits.resources))),
+            resources=tuple(sorted((*counted, *option.resources))),
             caps=((levels.HOSTNAME, limits.most),) if limits.most else (),
-            device_tolerations=device_tolerations(planned),
+            device_tolerations=device_tolerations(planned, others),
         )
         for option in dict.fromkeys(merged)
     )
+
+
+def _options(
+    where: str, specs: Specs, wanted: Sequence[needs.Need], catalog: device_catalog.Catalog
+) -> Iterator[requests.PodRequest]:
+    """Yield the engine's requests for one choice among a pod's alternatives: one for each layout of its shares."""
+    rules, is_on_one_gpu = constraints.narrowing(specs, wanted, catalog), constraints.on_one_gpu(specs, wanted)
+    layouts = gpu_layouts.of(specs, wanted, catalog)
+    if not layouts:
+        request_configs.check_daemons((need,) for need in wanted if need.config for _ in range(need.rows))
+    for layout in layouts or (None,):
+        option = _laid_out(where, wanted, layout) if layout else _merged(where, wanted, is_on_one_gpu)
+        slots = constrained_devices.slots_of(wanted, layout, is_on_one_gpu)
+        if constrained_devices.are_needed(slots, rules, layout):
+            option = replace(option, device_rules=constrained_devices.Translation(slots, rules, catalog).for_cluster())
+        yield option
 
 
 def _with_plugin_devices(
@@ -231,29 +284,33 @@ def _with_plugin_devices(
 
 def _for_pod(option: requests.PodRequest, pod: pods.Pod) -> requests.PodRequest:
     """Add the pod's CPU, memory, other resources and node constraints to a request derived from its devices."""
-    nodes, caps = pod.nodes, dict(pod.caps)
+    allowed, caps = pod.nodes, dict(pod.caps)
     if option.nodes.selector:
-        nodes = replace(nodes, selector=tuple(sorted({*nodes.selector, *option.nodes.selector})))
+        allowed = replace(allowed, selector=tuple(sorted({*allowed.selector, *option.nodes.selector})))
     if option.nodes.closed:
-        nodes = replace(nodes, closed=tuple(sorted({*nodes.closed, *option.nodes.closed})))
+        allowed = replace(allowed, closed=tuple(sorted({*allowed.closed, *option.nodes.closed})))
     caps |= {label: min(most, caps.get(label, most)) for label, most in option.caps}
     return replace(
         option,
         cpu_milli=pod.cpu_milli,
         memory_mib=pod.memory_mib,
-        nodes=nodes,
+        nodes=allowed,
         resources=tuple(sorted((*pod.resources, *option.resources))),
         caps=tuple(sorted(caps.items())),
     )
 
 
-def device_tolerations(specs: Specs) -> tuple[node_constraints.Toleration, ...]:
-    """Return the device tolerations common to all of a pod's requests, except for the taint reserving devices for Muster."""
+def device_tolerations(specs: Specs, ignored: Container[str] = ()) -> tuple[node_constraints.Toleration, ...]:
+    """Return the device tolerations common to all of a pod's requests, except for the taint reserving devices for Muster.
+
+    `ignored` has the `needs.place` of requests that do not count.
+    """
     asked = [
         alternative
-        for spec in specs.values()
+        for name, spec in specs.items()
         for request in spec.requests
         for alternative in request.alternatives or (request,)
+        if needs.place(name, alternative.name) not in ignored
     ]
     several = [node_selection.device_tolerations(request.tolerations) for request in asked if not request.admin]
     return tuple(each for each in node_constraints.intersect_tolerations(several) if each.key != names.OWNED)
@@ -362,22 +419,10 @@ def _together(wanted: Sequence[needs.Need]) -> list[needs.Need]:
     return [joined, *(need for need in wanted if need.kind != "mig")]
 
 
-def _laid_out(
-    where: str,
-    wanted: Sequence[needs.Need],
-    rules: tuple[requests.DeviceConstraint, ...],
-    layout: gpu_layouts.Layout,
-) -> requests.PodRequest:
-    """Merge a pod's device requests into one, with `layout` assigning them to GPUs. Raise `RequestError` if unsupported."""
+def _laid_out(where: str, wanted: Sequence[needs.Need], layout: gpu_layouts.Layout) -> requests.PodRequest:
+    """Merge a pod's device requests into one, with `layout` assigning them to GPUs."""
     gpus, parts = [need for need in wanted if need.kind == "gpu"], layout.parts
-    problem = ""
-    if len(parts) > requests.MAX_PARTS:
-        problem = f"are for more than {requests.MAX_PARTS} different sets of GPUs: name several in one request"
-    elif any(rule.gpus and (rule.distinct or rule.sets > 1) for rule in rules):
-        problem = "can be planned by Muster only with a matchAttribute for all of them: remove the other constraints"
-    if problem:
-        raise RequestError(where, f"the GPUs of {needs.listed(gpus)} {problem}, or use two pods")
-    rest = _merged(where, [need for need in wanted if need.kind != "gpu"], ())
+    rest = _merged(where, [need for need in wanted if need.kind != "gpu"])
     closed = {*rest.nodes.closed, *(name for need in gpus for name in need.closed if "/" not in name)}
     models = {model for part in parts for model in part.models} if all(part.models for part in parts) else ()
     return replace(
@@ -385,22 +430,23 @@ def _laid_out(
         gpus=len(layout.loads),
         gpu_milli=layout.milli,
         gpu_models=tuple(sorted(models)),
-        gpu_parts=parts,
+        gpu_parts=parts if len(parts) <= requests.MAX_PARTS else (requests.GpuPart(len(layout.loads)),),
         sharing=layout.sharing,
         nodes=replace(rest.nodes, closed=tuple(sorted(closed))),
-        device_constraints=rules,
     )
 
 
-def _merged(where: str, wanted: list[needs.Need], rules: tuple[requests.DeviceConstraint, ...]) -> requests.PodRequest:
+def _merged(where: str, wanted: Sequence[needs.Need], is_on_one_gpu: bool = False) -> requests.PodRequest:
     """Merge the device requests of a pod's claims into the single request that the placement engine takes.
 
     Raises
     ------
     RequestError
-        The needs mix MIG profiles, mix partitions with GPUs, or select different GPUs or NICs of a node.
+        The needs mix MIG profiles, or partitions with GPUs.
     """
+    wanted = _together(wanted) if is_on_one_gpu else wanted
     gpus = [need for need in wanted if need.kind in ("gpu", "mig")]
+    nics = [need for need in wanted if need.kind == "nic"]
     kinds = {(need.kind, need.sort, need.milli) for need in gpus}
     count, models = sum(need.count for need in gpus), needs.narrowed(gpus)
     if len(kinds) > 1:
@@ -409,12 +455,12 @@ def _merged(where: str, wanted: list[needs.Need], rules: tuple[requests.DeviceCo
         if all(need.kind == "mig" for need in gpus):
             remedy += ", or keep them on one GPU by one claim with matchAttribute on parentUUID"
         raise RequestError(where, f"{listed} can't be planned by Muster in one pod: {remedy}")
-    for alike, name_of in ((gpus, "GPUs"), ([need for need in wanted if need.kind == "nic"], "NICs")):
-        if len({tuple(name for name in need.closed if "/" in name) for need in alike}) > 1:
-            problem = f"{needs.listed(alike)} are for different {name_of} of a node: can't be planned by Muster"
-            raise RequestError(where, f"{problem}; write one request for all of them, or use two pods")
     kind, profile, milli = next(iter(kinds), ("", "", devices.WHOLE_GPU_MILLI))
-    closed = {node for need in wanted for node in need.closed}
+    closed: set[str] = set()
+    for alike in (gpus, [need for need in wanted if need.cards], nics):
+        # If the requests select different devices, the pod's rules say which.
+        is_exact = not needs.select_different_devices(alike)
+        closed.update(name for need in alike for name in need.closed if is_exact or "/" not in name)
     cards = sum((Counter(dict(need.cards)) for need in wanted), Counter[str]())
     return requests.PodRequest(
         gpus=count,
@@ -422,11 +468,10 @@ def _merged(where: str, wanted: list[needs.Need], rules: tuple[requests.DeviceCo
         sharing=gpus[0].sharing if gpus else "",
         no_mig_mode=any(sharing_configs.time_slice_index_of_config(need.config) for need in gpus),
         mig=profile if kind == "mig" else "",
-        nics=sum(need.count for need in wanted if need.kind == "nic"),
+        nics=sum(need.count for need in nics),
         gpu_models=models or (),
         accelerators=tuple(sorted(cards.items())),
         nodes=node_constraints.NodeConstraints(closed=tuple(sorted(closed))),
-        device_constraints=rules,
     )
 
 

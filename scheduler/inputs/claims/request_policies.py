@@ -21,6 +21,8 @@ class Capacity:
         The policy's `validValues`, ascending, or empty if a range applies.
     least, most, step : Fraction
         The policy's `validRange`. A step of 0 allows any amount.
+    spelling : str
+        The name as it is published. Up to Kubernetes 1.37, an allocation counts only under that name.
     """
 
     value: Fraction
@@ -29,6 +31,7 @@ class Capacity:
     least: Fraction
     most: Fraction
     step: Fraction
+    spelling: str
 
     def taken(self, asked: Fraction | None) -> Fraction | None:
         """Round a requested amount up to a valid one, or return None if there is none. No amount gets the default."""
@@ -50,12 +53,12 @@ def read(driver: str, entry: Mapping[str, Any]) -> Capacities:
     body = entry.get("basic", entry)
     published = (body.get("capacity") or {}) if body.get("allowMultipleAllocations") else {}
     try:
-        return {name.removeprefix(f"{driver}/"): _capacity(item) for name, item in published.items()}
+        return {name.removeprefix(f"{driver}/"): _capacity(name, item) for name, item in published.items()}
     except AttributeError, KeyError, TypeError, ValueError:
         return {}
 
 
-def _capacity(item: Mapping[str, Any]) -> Capacity:
+def _capacity(name: str, item: Mapping[str, Any]) -> Capacity:
     policy, whole = item.get("requestPolicy") or {}, item["value"]
     limits = policy.get("validRange") or {}
     return Capacity(
@@ -65,6 +68,7 @@ def _capacity(item: Mapping[str, Any]) -> Capacity:
         least=quantities.parse(limits.get("min", 0)),
         most=quantities.parse(limits.get("max", whole)),
         step=quantities.parse(limits.get("step", 0)),
+        spelling=name,
     )
 
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 from scheduler.core.model import node_constraints
 from scheduler.core.model.resource_slices import vendors
-from scheduler.inputs.claims import claim_drivers
+from scheduler.inputs.claims import claim_drivers, selector_costs
 from scheduler.inputs.cluster import fleet, informer_store, pending_changes
 from scheduler.inputs.objects import claims
 
@@ -68,7 +68,7 @@ class ClaimIndex:
     def count_requests(self, before: claims.Spec | None, after: claims.Spec | None) -> None:
         """Update the counts in `device_kinds` after the spec of a claim or claim template changed."""
         for spec, step in ((after, 1), (before, -1)) if before != after else ():
-            if kinds := tuple(map(claim_drivers.kind_of, spec.requests if spec else ())):
+            if kinds := tuple(map(claim_drivers.kind_of, selector_costs.request_options([spec] if spec else ()))):
                 if kinds not in self.device_kinds:
                     self.pending.mark_foreign()
                 self.device_kinds[kinds] += step

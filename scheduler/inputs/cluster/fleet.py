@@ -427,7 +427,10 @@ class Fleet:
     def binding_conditions(self, row: claims.Allocation) -> Mapping[str, Any]:
         """Return the DRA binding-condition fields of an allocated device. Most devices have none."""
         machine = self.machine(row.pool)
-        contents = machine.contents if machine is not None and machine.driver_of(row.device) == row.driver else ()
+        if machine is not None and machine.driver_of(row.device) == row.driver:
+            contents = machine.contents
+        else:
+            contents = self.catalog().others.contents_by_pool.get((row.driver, row.pool), ())
         conditions = (resource_slices.binding_conditions(content).get(row.device) for content in contents)
         return next(filter(None, conditions), {})
 

@@ -15,7 +15,7 @@ from scheduler.core.model import gangs, requests
 from scheduler.inputs.claims import claim_drivers, selector_costs
 from scheduler.inputs.claims.other_drivers import shared_counters
 from scheduler.inputs.cluster import caches
-from scheduler.inputs.objects import claims, pods
+from scheduler.inputs.objects import claims, device_classes, pods
 
 type Counted = Callable[[str], tuple[tuple[str, int], ...]]
 """Maps a pod UID to the resources that the decision machine already charges to that pod."""
@@ -32,7 +32,8 @@ def missing(cache: caches.ClusterCache, counted: Counted) -> dict[str, Counter[s
     """
     by_node = dict[str, Counter[str]]()
     supplies = list(_supplies(cache))
-    staying = list(_staying(cache)) if supplies else []
+    is_named = _has_mixed_claims(cache)
+    staying = list(_staying(cache)) if supplies or is_named else []
     blocked = list(_blocked(cache, (claim for claim, _ in staying)))
 
     def uncounted(resource: str) -> Iterator[claims.Claim]:
@@ -50,7 +51,7 @@ def missing(cache: caches.ClusterCache, counted: Counted) -> dict[str, Counter[s
         for claim in uncounted(supply.resource):
             taken[claim.node] += _devices_of(claim, supply)
         note(supply.resource, supply.counts, taken)
-    shared = {shares.resource: (each, shares) for each in supplies for shares in claim_drivers.counted_shares(each)}
+    shared = {shares.resource: (each, shares) for each in supplies for shares in each.shares}
     for supply, shares in shared.values():
         taken = Counter[str]()
         if shares.capacity:
@@ -61,6 +62,8 @@ def missing(cache: caches.ClusterCache, counted: Counted) -> dict[str, Counter[s
                 {node: count * requests.DEVICE_PARTS for node, count in _count_blocked_devices(supply, blocked).items()}
             )
         note(shares.resource, shares.totals, taken)
+    for (node, _), taken in _uncounted_named_devices(cache, staying if is_named else (), counted).items():
+        by_node.setdefault(node, Counter()).update(taken)
     return by_node
 
 
@@ -70,20 +73,55 @@ def resources_of_terminating_pods(cache: caches.ClusterCache, counted: Counted) 
     Resources that the decision machine already charges to the pods are omitted.
     """
     by_pod_and_node, supplies = dict[tuple[str, str], Counter[str]](), list(_supplies(cache))
-    for claim in cache.claim_index.foreign_claims.values() if supplies else ():
+    is_named, leaving = _has_mixed_claims(cache), []
+    for claim in cache.claim_index.foreign_claims.values() if supplies or is_named else ():
         users = _users(claim, cache)
         living = [pod.uid for pod in users if not pod.finished]
         if not (living and claim.node) or any(map(_stays, users)):
             continue
+        leaving += [(claim, living)] * is_named
         has = {supply.resource: _devices_of(claim, supply) for supply in supplies if supply.resource}
-        for shares in (
-            shares for supply in supplies for shares in claim_drivers.counted_shares(supply) if shares.capacity
-        ):
+        for shares in (shares for supply in supplies for shares in supply.shares if shares.capacity):
             has[shares.resource] = sum(shares.taken_by(claim.node, row) for row in claim.rows or ())
         with_pods = {resource for uid in living for resource, _ in counted(uid)}
         if uncounted := {resource: amount for resource, amount in has.items() if amount and resource not in with_pods}:
             by_pod_and_node.setdefault((min(living), claim.node), Counter()).update(uncounted)
+    for (node, uid), taken in _uncounted_named_devices(cache, leaving, counted).items():
+        by_pod_and_node.setdefault((uid, node), Counter()).update(taken)
     return by_pod_and_node
+
+
+def _has_mixed_claims(cache: caches.ClusterCache) -> bool:
+    """Return whether any claim or template requests another driver's devices together with other devices.
+
+    Only then does the decision machine need to know which of these devices are taken, and not just how many.
+    """
+    catalog, classes = cache.live.catalog(), cache.device_classes()
+    for kinds in list(cache.claim_index.device_kinds) if catalog.others.slices else ():
+        if kinds[1:] and not selector_costs.are_too_costly(kinds, classes, catalog):
+            known = (kind for kind in kinds if kind.device_class in classes)
+            if len({catalog.is_for_others(device_classes.selectors_of(kind, classes)) for kind in known}) > 1:
+                return True
+    return False
+
+
+def _uncounted_named_devices(
+    cache: caches.ClusterCache, holders: Iterable[tuple[claims.Claim, list[str]]], counted: Counted
+) -> dict[tuple[str, str], Counter[str]]:
+    """Return what claims take of single devices beyond what their pods are charged, by node and first pod UID or ""."""
+    others, taken, pods_of = (
+        cache.live.catalog().others,
+        dict[tuple[str, str], Counter[str]](),
+        dict[tuple[str, str], set[str]](),
+    )
+    for claim, users in holders:
+        key = claim.node, min(users, default="")
+        taken.setdefault(key, Counter()).update(others.taken_by(claim.node, claim.rows or ()))
+        pods_of.setdefault(key, set[str]()).update(users)
+    for key, uids in pods_of.items():
+        for uid in uids:
+            taken[key].subtract(dict(counted(uid)))
+    return {key: +amounts for key, amounts in taken.items() if +amounts}
 
 
 def _devices_of(claim: claims.Claim, supply: claim_drivers.Supply) -> int:

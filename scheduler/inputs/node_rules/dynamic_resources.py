@@ -21,6 +21,8 @@ from scheduler.inputs.workloads import gang_specs, observed_gangs, roles, well_k
 MAX_CONSUMERS = 256
 """The API server's limit on the entries in a claim's ``status.reservedFor``."""
 
+_NODE_LABELS = subscriptions.Topic(("nodes",), only_unbound=True)
+
 
 class DynamicResources(framework.NodeRule):
     """Restricts pods to the nodes that can access the devices of their shared claims."""
@@ -95,9 +97,12 @@ def request_of(
             specs.pop(name, None)
     whole = shared_claims.together(filtered(pod), map(filtered, shared_claims.followers(pod, cache)))
     request = pod_requests.of(whole, specs, cache.device_classes(), cache.live)
-    selects = any(part.closed for option in (request, *request.alternatives) for part in option.gpu_parts)
+    options = request, *request.alternatives
+    selects = any(option.device_rules or any(part.closed for part in option.gpu_parts) for option in options)
     if selects or (request.nodes.closed, request.nodes.selector) != (whole.nodes.closed, whole.nodes.selector):
         cache.subscribe(pod, subscriptions.DEVICES)
+    if (narrowed := cache.live.catalog().narrowed_by_labels) and whole.nodes in narrowed:
+        cache.subscribe(pod, _NODE_LABELS)
     return request
 
 

@@ -24,8 +24,8 @@ class Request:
         Copied unchanged to allocation results.
     alternatives : tuple of Request
         The ``firstAvailable`` entries, best first. If there are any, the request itself has no class.
-    derived : tuple of str
-        The names of its ``derivedAttributes``.
+    derived : tuple of (str, str)
+        The name and the CEL expression of each of its ``derivedAttributes``.
     """
 
     name: str
@@ -37,7 +37,7 @@ class Request:
     admin: bool = False
     tolerations: tuple[JsonObject, ...] = ()
     alternatives: tuple[Request, ...] = ()
-    derived: tuple[str, ...] = ()
+    derived: tuple[tuple[str, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -189,7 +189,9 @@ def _exact(name: str, item: JsonObject) -> Request:
         capacity=tuple(sorted((key, str(value)) for key, value in wanted.items())),
         admin=bool(item.get("adminAccess")),
         tolerations=tuple(item.get("tolerations") or ()),
-        derived=tuple(each.get("name", "") for each in item.get("derivedAttributes") or ()),
+        derived=tuple(
+            (each.get("name", ""), each.get("expression", "")) for each in item.get("derivedAttributes") or ()
+        ),
     )
 
 

@@ -16,6 +16,7 @@ from scheduler.core.placement import placements, scoring_policies, scorings
 from scheduler.core.snapshot import topologies
 from scheduler.core.snapshot.snapshots import Grant, Snapshot, empty
 from scheduler.inputs import policies
+from tests.core.placement import ties
 
 LEVELS = ("block", "rack")
 
@@ -182,7 +183,7 @@ COUNT = strategies.integers(1, 2)
 
 
 @strategies.composite
-def demanding(draw: strategies.DrawFn) -> Gang:
+def demanding(draw: strategies.DrawFn, topology: topologies.Topology) -> Gang:
     """Draw a gang of `gangs` that also has caps, other resources, closed domains or constraints between its devices."""
     gang = draw(gangs())
     [role] = gang.roles
@@ -201,14 +202,14 @@ def demanding(draw: strategies.DrawFn) -> Gang:
     )
     if pod.gpus and draw(strategies.booleans()):
         pod = replace(pod, nics=draw(strategies.integers(0, 2)))
-        rule = requests.DeviceConstraint("numa", draw(strategies.booleans()) and pod.gpu_milli == 1000)
+        rule = ties.Tie("numa", draw(strategies.booleans()) and pod.gpu_milli == 1000)
         scope = strategies.sampled_from(
             ((True, False),) if rule.distinct and not pod.nics else ((True, True), (True, False))
         )
-        rule = replace(rule, **dict(zip(("gpus", "nics"), draw(scope), strict=True)))
+        rule = rule._replace(**dict(zip(("gpus", "nics"), draw(scope), strict=True)))
         if pod.gpu_milli == 1000 and not rule.distinct and not (rule.nics and pod.nics % pod.gpus):
-            rule = replace(rule, sets=draw(strategies.sampled_from((1, pod.gpus))))
-        pod = replace(pod, device_constraints=(rule,))
+            rule = rule._replace(sets=draw(strategies.sampled_from((1, pod.gpus))))
+        pod = ties.tied(pod, rule, topology.nodes)
     return replace(gang, roles=(replace(role, request=pod),))
 
 
@@ -226,7 +227,7 @@ def packed(places: Devices, pod: requests.PodRequest, free: Devices) -> int:
     best = 0
     for own in combinations([g for g, left in enumerate(gpus) if left >= pod.gpu_milli], pod.gpus):
         for near in combinations(nics, pod.nics):
-            if all(agree(places, rule, own, near) for rule in pod.device_constraints):
+            if agree(places, ties.tie_of(pod), own, near):
                 left = tuple(milli - pod.gpu_milli * (g in own) for g, milli in enumerate(gpus))
                 rest = left, tuple(nic for nic in nics if nic not in near)
                 best = max(best, 1 + packed(places, pod, rest))
@@ -238,7 +239,7 @@ def numa(machine: nodes.NodeTopology) -> Devices:
     return tuple(gpu.numa for gpu in machine.gpus), tuple(nic.numa for nic in machine.nics)
 
 
-def agree(places: Devices, rule: requests.DeviceConstraint, gpus: Sequence[int], nics: Sequence[int]) -> bool:
+def agree(places: Devices, rule: ties.Tie, gpus: Sequence[int], nics: Sequence[int]) -> bool:
     """Return whether the devices of a pod fulfil a constraint on their NUMA nodes."""
     kinds = [[places[0][g] for g in gpus]] if rule.gpus else []
     kinds += [[places[1][n] for n in nics]] if rule.nics and nics else []
@@ -254,15 +255,15 @@ def room(snapshot: Snapshot, row: int, pod: requests.PodRequest) -> int:
     """Count the pods that fit on a node by putting one after the other."""
     if not snapshot.up[row] or any(is_in(snapshot.topology, row, domain) for domain in pod.nodes.closed):
         return 0
-    if pod.resources or pod.device_constraints:
+    if pod.resources or pod.device_rules:
         machine = snapshot.topology.nodes[row]
         have = dict(machine.resources) | {requests.host_port_resource_name(80): 1}
         most = [have.get(name, 0) // amount for name, amount in pod.resources]
-        if pod.device_constraints:
+        if pod.device_rules:
             gpus = tuple(int(free) for free in snapshot.gpu_free[row][: len(machine.gpus)])
             nics = tuple(nic for nic in range(32) if int(snapshot.nic_mask[row]) >> nic & 1)
             most.append(packed(numa(machine), pod, (gpus, nics)))
-        return min(*most, room(snapshot, row, replace(pod, resources=(), device_constraints=())))
+        return min(*most, room(snapshot, row, replace(pod, resources=(), device_rules=())))
     gpus = [int(free) for free in snapshot.gpu_free[row][: len(snapshot.topology.nodes[row].gpus)]]
     cpu, memory = int(snapshot.cpu_free[row]), int(snapshot.memory_free[row])
     nics, slots, count = int(snapshot.nic_mask[row]).bit_count(), int(snapshot.pods_free[row]), 0
@@ -352,7 +353,7 @@ def check(snapshot: Snapshot, gang: Gang, answer: placements.Placement | reasons
         for grant in own:
             assert grant.cpu_milli == role.request.cpu_milli
             assert grant.nic_mask.bit_count() == role.request.nics
-            for rule in role.request.device_constraints:
+            for rule in [ties.tie_of(role.request)] if role.request.device_rules else ():
                 own_nics = [nic for nic in range(32) if grant.nic_mask >> nic & 1]
                 assert agree(numa(snapshot.topology.nodes[grant.node]), rule, grant.gpus, own_nics)
             assert grant.resources == role.request.resources

@@ -10,7 +10,7 @@ from scheduler.core.model.machine_models import catalog, gpu_models
 from scheduler.core.placement import device_choice, scoring_policies
 from scheduler.core.placement.feasibility import node_capacity, partitions
 from scheduler.core.snapshot import demands, shapes, snapshots
-from tests.core.placement import fleets
+from tests.core.placement import fleets, ties
 
 
 def shape(kind: str) -> shapes.NodeShape:
@@ -164,15 +164,15 @@ def test_grants_of_a_role_are_those_of_its_nodes(kind: str) -> None:
 @pytest.mark.parametrize(("gpus", "nics"), [(1, 1), (2, 1), (1, 2), (2, 2)])
 def test_gpus_and_nics_that_differ_serve_as_many_pods_as_any_choice(gpus: int, nics: int) -> None:
     rule, draw, made = (
-        requests.DeviceConstraint("numa", distinct=True),
+        ties.Tie("numa", distinct=True),
         random.Random(gpus + 3 * nics),
         catalog.build_node_of_model("hgx-h100", "n"),
     )
-    pod = requests.PodRequest(gpus=gpus, nics=nics, device_constraints=(rule,))
     for _ in range(40):
         own = (tuple(replace(each, numa=draw.randrange(5)) for each in kind) for kind in (made.gpus, made.nics))
         machine = replace(made, **dict(zip(("gpus", "nics"), own, strict=True)))
         fleet = fleets.fleet({"n": ("", "")}, {"n": machine})
+        pod = ties.tied(requests.PodRequest(gpus=gpus, nics=nics), rule, fleet.nodes)
         snapshot, wanted = snapshots.empty(fleet), demands.compile_pod_request(fleet, pod)
         snapshot.take(snapshots.Grant(0, 0b11, 1000, nic_mask=draw.randrange(256) | 0b11))
         [count] = node_capacity.count_fitting_pods_by_node(snapshot, wanted)

@@ -35,10 +35,11 @@ def test_a_gang_of_one_role_is_placed_exactly_when_a_placement_exists(
 
 
 @THOROUGH
-@given(snapshot=fleets.snapshots(disks=True), gang=fleets.demanding(), domains=strategies.sampled_from(fleets.DOMAINS))
+@given(snapshot=fleets.snapshots(disks=True), data=strategies.data(), domains=strategies.sampled_from(fleets.DOMAINS))
 def test_caps_resources_closed_domains_and_device_constraints_are_kept_exactly(
-    snapshot: snapshots.Snapshot, gang: gangs.Gang, domains: str
+    snapshot: snapshots.Snapshot, data: strategies.DataObject, domains: str
 ) -> None:
+    gang = data.draw(fleets.demanding(snapshot.topology))
     answer = engine.place(snapshot, gang, fleets.compiled(snapshot.topology, domains))
     if fleets.possible(snapshot, gang):
         fleets.check(snapshot, gang, answer)

@@ -16,7 +16,7 @@ from scheduler.core.placement import engine, localities, scorings
 from scheduler.core.placement.pricing import targets
 from scheduler.core.snapshot import distance_losses, rings, shapes, snapshots
 from scheduler.inputs import policies
-from tests.core.placement import fleets
+from tests.core.placement import fleets, ties
 from tests.support.small_core import core
 
 ONE_PER_NODE = (("node", 1),)
@@ -136,9 +136,9 @@ def test_two_pods_on_one_node_each_stay_on_a_socket():
 
 
 def test_a_constraint_is_met_in_the_group_with_the_closest_devices():
-    on_one_numa = requests.DeviceConstraint("numa")
     snapshot = cluster("hgx-h100", (0b0001_1110, 0b0011_0001))
-    assert devices(start(snapshot, role(1, 1, device_constraints=(on_one_numa,)))) == [(0, [6], [6])]
+    on_one_numa = ties.tied(role(1, 1).request, ties.Tie("numa"), snapshot.topology.nodes)
+    assert devices(start(snapshot, replace(role(1, 1), request=on_one_numa))) == [(0, [6], [6])]
 
 
 @pytest.mark.parametrize("pod", [role(4), role(4, 4), replace(role(4), constraint=gangs.TopologyConstraint("rack"))])

@@ -17,7 +17,7 @@ from scheduler.core.model.resource_slices import node_slices
 from scheduler.core.placement import bandwidths, device_choice
 from scheduler.core.snapshot import demands, shapes, snapshots
 from tests.core.model import api_limits
-from tests.core.placement import fleets
+from tests.core.placement import fleets, ties
 from tests.driver.hardware import hosts
 
 EIGHT = [f"ib{i}" for i in range(8)]
@@ -117,7 +117,7 @@ def test_a_constraint_is_met_with_a_rail_where_it_can_be(node: hosts.Host, disti
     fleet = fleets.fleet({"node": ("", "")}, {"node": replace(scheduled(node), cpu_milli=1000, memory_mib=1024)})
     snapshot = snapshots.empty(fleet)
     snapshot.take(snapshots.Grant(0, 0b1010 if distinct else 0b0101, 1000))
-    pod = requests.PodRequest(gpus=1, nics=1, device_constraints=(requests.DeviceConstraint("pcie_root", distinct),))
+    pod = ties.tied(requests.PodRequest(gpus=1, nics=1), ties.Tie("pcie_root", distinct), fleet.nodes)
     [grant] = device_choice.choose_devices_on_node(
         snapshot, demands.compile_pod_request(fleet, pod), 0, 1, "best-subset"
     )

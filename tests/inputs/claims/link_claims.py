@@ -54,6 +54,9 @@ CLAIMS = {
     "pair-and-near-nic": claim(match(PAIR, "a"), match(NUMA), a=2, n=1),
     "island-and-rails": claim(match(ISLAND, "ab"), match(RAIL, "am"), match(RAIL, "bn"), a=1, b=1, m=1, n=1),
     "island-across-pairs": claim(match(ISLAND), distinct(PAIR), a=2),
+    "two-distinct": claim(distinct(SWITCH), distinct(PAIR), a=2),
+    "one-of-two-with-a-nic": claim(match(RAIL, "an"), a=1, b=1, n=1),
+    "unequal-sets": claim(match(SWITCH, "am"), match(NUMA, "bn"), a=1, b=2, m=1, n=1),
     "pair-twice": claim(match(PAIR), match(PAIR, "a"), a=2),
     "pair-and-nics-of-a-switch": claim(match(PAIR, "a"), match(SWITCH, "n"), a=2, n=2),
 }

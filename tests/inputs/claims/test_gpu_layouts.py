@@ -142,24 +142,23 @@ def test_a_gang_is_placed_exactly_if_a_search_of_all_choices_finds_gpus(
             assert all(int(row.device[4:]) in asked[int(row.request[1:])][1] for row in rows)
 
 
-@pytest.mark.parametrize(
-    ("wanted", "problem"),
-    [
-        (spec(share("a", 9, 2), constraints=[{"distinctAttribute": NUMA}]), "only with a matchAttribute for all"),
-        (
-            spec(
-                *(share(f"r{i}", 600, 1, f"{OURS}.index >= {i % 8} && {OURS}.index < {8 - i // 8}") for i in range(9))
-            ),
-            f"more than {requests.MAX_PARTS} different sets of GPUs",
-        ),
-        (
-            spec(exactly("a", GPU), exactly("b", MIG, 1, f"{OURS}.profile == '1g.10gb'")),
-            r"p: claim c0: request a \(whole GPUs\) and request b \(partitions",
-        ),
-    ],
-)
-def test_what_stays_refused_reports_why(wanted: Spec, problem: str) -> None:
-    with pytest.raises(pod_requests.RequestError, match=problem):
+def test_the_shares_of_one_request_may_have_to_differ() -> None:
+    assert sorted(
+        gpu // 4 for gpu in gpus(spec(share("a", 9, 2), constraints=[{"distinctAttribute": NUMA}]), FREE)
+    ) == [0, 1]
+
+
+def test_shares_may_select_more_different_sets_of_gpus_than_a_request_has_parts() -> None:
+    node = fleets.told(named("dgx-2", "d"))
+    asked = [share(f"r{i}", 600, 1, f"{OURS}.index == {15 - i}") for i in range(requests.MAX_PARTS + 1)]
+    assert gpus(spec(*asked), [1000] * 16, node) == list(range(15, 6, -1))
+
+
+def test_whole_gpus_beside_partitions_are_refused() -> None:
+    wanted = spec(exactly("a", GPU), exactly("b", MIG, 1, f"{OURS}.profile == '1g.10gb'"))
+    with pytest.raises(
+        pod_requests.RequestError, match=r"p: claim c0: request a \(whole GPUs\) and request b \(partit"
+    ):
         asks(wanted)
 
 
@@ -247,7 +246,8 @@ def ruled(asked: list[dict[str, Any]], *rules: tuple[str, str, str]) -> Spec:
 
 def value(gpu: int, attribute: str) -> object:
     [shape], [own] = NODE.catalog().device_sets, NODE.machines()
-    return constraints.value(shape, own, f"gpu-{gpu}", attribute)
+    [(_, only)] = constraints.published_values(shape.devices[f"gpu-{gpu}"].seen, own.identities, attribute)
+    return only
 
 
 def test_two_of_three_gpus_differ_or_agree() -> None:

@@ -1,17 +1,15 @@
 """Constraints on `nvlinkIsland`, `nvlinkPair`, `pcieSwitch` and `rail`, compared with a search of the published slices."""
 
 import itertools
-from dataclasses import replace
 
 import pytest
 
-from scheduler.core.model import devices, gangs, requests
-from scheduler.core.model.machine_models import catalog
+from scheduler.core.model import gangs, requests
 from scheduler.core.placement import engine
-from scheduler.core.snapshot import device_groups, snapshots
+from scheduler.core.snapshot import snapshots
 from tests.core.placement.fleets import compiled
 from tests.inputs.claims import link_claims
-from tests.inputs.claims.link_claims import CLAIMS, ISLAND, NUMA, PAIR, RAIL, SWITCH, match
+from tests.inputs.claims.link_claims import CLAIMS, ISLAND, NUMA, PAIR, RAIL, match
 from tests.inputs.claims.pod_requests import GPU, MIG, NIC, OURS, asks, cut, named
 from tests.support import fleets, live
 from tests.support.cluster_nodes import nodes
@@ -73,23 +71,9 @@ def test_partitions_have_the_rail_of_their_gpu():
     assert (grant.mask, grant.nic_mask) == (0b10, 0b10)
 
 
-def test_the_nics_of_a_network_driver_do_not_change_the_rails():
-    machine = catalog.build_node_of_model("l40s-8", "n")
-    first = machine.gpus[0]
-    near = devices.Nic(2, "eth", 0, pcie_root=first.pcie_root, pcie_switch=first.pcie_switch, numa=0, driver="dra.net")
-    groups = device_groups._group_node_devices_by_attributes(replace(machine, nics=(*machine.nics, near)), ["rail"])
-    assert groups[:2] == [(0x0F, 0b01), (0xF0, 0b10)]
-
-
 def test_a_constraint_that_holds_on_every_node_costs_nothing():
     pod = asks(spec(exactly("a", GPU, 2), constraints=[match(ISLAND)]), of=fleets.told(named("hgx-h100", "n")))
     assert pod == requests.PodRequest(2000, 4096, gpus=2)
-
-
-def test_two_distinct_constraints_are_refused_with_a_remedy():
-    both = [link_claims.distinct(SWITCH), link_claims.distinct(PAIR)]
-    with pytest.raises(ValueError, match="select a value in each request"):
-        asks(spec(exactly("a", GPU, 2), constraints=both), of=link_claims.cluster())
 
 
 async def test_the_example_of_the_guide_starts_beside_a_node_with_bridged_cards(tmp_path):

@@ -21,7 +21,6 @@ from tests.support import fleets
 from tests.support.fleets import exactly, spec
 
 PCIE_ROOT = "resource.kubernetes.io/pcieRoot"
-PAIR = {"requests": ["a", "n"], "matchAttribute": PCIE_ROOT}
 
 
 RACK = fleets.told(*(named("gb200-nvl72", f"t{i}", "11111111-0000-0000-0000-000000000000.3") for i in range(3)))
@@ -126,21 +125,6 @@ ANSWERS: list[tuple[str, tuple[Spec, ...], dict[str, Any]]] = [
             "mixes": True,
         },
     ),
-    (
-        "one root for a GPU and its NIC",
-        (spec(exactly("g", GPU), exactly("n", NIC), constraints=[{"matchAttribute": PCIE_ROOT}]),),
-        {"gpus": 1, "nics": 1, "device_constraints": (requests.DeviceConstraint("pcie_root"),)},
-    ),
-    (
-        "a pair in each claim",
-        (spec(exactly("g", GPU), exactly("n", NIC), constraints=[{"matchAttribute": PCIE_ROOT}]),) * 2,
-        {"gpus": 2, "nics": 2, "device_constraints": (requests.DeviceConstraint("pcie_root", sets=2),)},
-    ),
-    (
-        "GPUs of different NUMA nodes",
-        (spec(exactly("g", GPU, 2), constraints=[{"distinctAttribute": "resource.kubernetes.io/numaNode"}]),),
-        {"gpus": 2, "device_constraints": (requests.DeviceConstraint("numa", distinct=True, nics=False),)},
-    ),
 ]
 
 
@@ -235,11 +219,6 @@ REFUSALS: list[tuple[Spec, str, bool]] = [
         False,
     ),
     (spec(exactly("f", FPGA, 1, f"{OURS}.index == 0")), "tell apart devices of U250", False),
-    (
-        spec(exactly("a", NIC, 1, f"{OURS}.index == 3"), exactly("b", NIC)),
-        "claim c0: request a and request b are for different NICs of a node",
-        False,
-    ),
     (spec(exactly("g", GPU, 1, capacity={"requests": {"milli": "1001"}})), "milli: 1001, a GPU has 1000", False),
     (
         spec(exactly("g", GPU, 1, capacity={"requests": {"milli": "x"}})),
@@ -270,11 +249,6 @@ REFUSALS: list[tuple[Spec, str, bool]] = [
         True,
     ),
     (
-        spec(exactly("a", GPU), exactly("b", GPU), exactly("n", NIC), constraints=[PAIR]),
-        "constraints on pcie_root: are for 1 of the pod's 2 GPUs and 1 of its 1 NIC",
-        False,
-    ),
-    (
         spec(exactly("g", GPU, 2), constraints=[{"matchAttribute": "gpu.muster.dev/nothing"}]),
         "none of the devices that match has gpu.muster.dev/nothing",
         True,
@@ -286,14 +260,17 @@ REFUSALS: list[tuple[Spec, str, bool]] = [
     ),
     (
         spec(
-            exactly("g", GPU, 2, derivedAttributes=[{"name": PCIE_ROOT, "expression": "1"}]),
+            exactly("g", GPU, 2, derivedAttributes=[{"name": PCIE_ROOT, "expression": "device.x"}]),
             constraints=[{"matchAttribute": PCIE_ROOT}],
         ),
         "derivedAttributes resource.kubernetes.io/pcieRoot: can't be planned",
         False,
     ),
-    (spec(exactly("g", GPU, 2), constraints=[{"matchAttribute": "gpu.muster.dev/uuid"}]), "uuid: it can't be", False),
-    (spec(exactly("g", GPU, 2), constraints=[{}]), "constraint on no attribute: it can't be planned", False),
+    (
+        spec(exactly("g", MIG, 2, f"{OURS}.profile == '1g.10gb'"), constraints=[{"matchAttribute": f"{GPU}/start"}]),
+        "start: Muster cannot tell apart the partitions of one GPU",
+        False,
+    ),
 ]
 
 
@@ -317,12 +294,16 @@ def test_constraints_that_every_plan_fulfils_are_accepted(of: fleet.Fleet, const
     assert asks(spec(exactly("a", GPU, 2), exactly("b", GPU), constraints=constraints), of=of).gpus == 3
 
 
-def test_nvlink_domains_that_differ_within_a_machine_are_refused() -> None:
+def test_only_a_node_whose_nvlink_domains_differ_gets_rules_of_its_own() -> None:
     odd = named("gb200-nvl72", "t9", "11111111-0000-0000-0000-000000000000.3")
     odd = replace(odd, gpus=(*odd.gpus[:-1], replace(odd.gpus[-1], fabric_id="11111111-0000-0000-0000-000000000000.4")))
     wanted = spec(exactly("a", GPU, 2), constraints=[{"matchAttribute": "gpu.muster.dev/nvlinkDomain"}])
-    with pytest.raises(pod_requests.RequestError, match="nvlinkDomain: it can't be planned"):
-        asks(wanted, of=fleets.told(named("gb200-nvl72", "t0", "11111111-0000-0000-0000-000000000000.3"), odd))
+    usual = [named("gb200-nvl72", f"t{i}", f"11111111-0000-0000-0000-000000000000.{i}") for i in range(3)]
+    values = {
+        rules.nodes: [candidate.values for candidate in rules.requests[0].candidates]
+        for rules in asks(wanted, of=fleets.told(*usual, odd)).device_rules
+    }
+    assert values == {(): [((0,),)] * 4, ("t9",): [((0,),)] * 3 + [((1,),)]}
 
 
 def test_extended_resources_of_a_class_of_a_plugin_and_of_neither() -> None:
@@ -639,10 +620,10 @@ def test_pods_of_other_gangs_get_what_is_left_of_another_drivers_devices(wanted:
     assert request == expected(gpus=1, caps=((levels.HOSTNAME, 1),), resources=request.resources)
 
 
-def test_one_claim_for_devices_of_two_drivers_is_refused_in_true_words() -> None:
-    mixed = spec(exactly("g", GPU), exactly("c", CHANNELS))
-    with pytest.raises(pod_requests.RequestError, match="c0: request g is for devices that Muster plans and request c"):
-        both(mixed, of=with_channels("h0"))
+def test_a_claim_that_may_end_without_a_gpu_is_refused_in_true_words() -> None:
+    listed = [exactly("", kind)["exactly"] | {"name": name} for name, kind in (("gpu", GPU), ("other", CHANNELS))]
+    with pytest.raises(pod_requests.RequestError, match="g/other: Muster allocates another driver's devices only tog"):
+        both(spec({"name": "g", "firstAvailable": listed}), of=with_channels("h0"))
 
 
 def test_each_pair_of_a_claim_is_below_one_root() -> None:
@@ -677,11 +658,6 @@ def test_nodes_whose_devices_lack_the_attribute_of_a_constraint_are_closed() -> 
     bare = replace(made, gpus=tuple(replace(gpu, pcie_root="") for gpu in made.gpus))
     wanted = spec(exactly("g", GPU, 2), constraints=[{"distinctAttribute": PCIE_ROOT}])
     assert asks(wanted, of=fleets.told(named("hgx-h100", "h0"), bare)).nodes.closed == ("bare",)
-
-
-def test_a_gpu_and_a_nic_may_have_to_differ() -> None:
-    wanted = spec(exactly("g", GPU), exactly("n", NIC), constraints=[{"distinctAttribute": PCIE_ROOT}])
-    assert asks(wanted).device_constraints == (requests.DeviceConstraint("pcie_root", distinct=True),)
 
 
 def test_requests_tolerate_a_taint_however_each_reports_it() -> None:

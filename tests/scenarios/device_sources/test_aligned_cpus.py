@@ -52,7 +52,7 @@ def results(cluster):
         for claim in allocated
     }
     used = Counter()
-    for row in (row for own in rows.values() for row in own if row["driver"] == CPUS):
+    for row in (row for own in rows.values() for row in own if row["driver"] == CPUS and "shareID" in row):
         used[row["pool"], row["device"]] += int(row["consumedCapacity"][CAPACITY])
     assert max(used.values(), default=0) <= 56
     return rows
@@ -91,7 +91,7 @@ def test_a_wait_for_the_cpus_of_one_numa_node_is_explained(tmp_path, monkeypatch
         await publish(cluster)
         await submit(cluster, "gang", exactly("g", GPU), cpus(30), size=3)
         assert not scenarios.running(cluster)
-        assert "CPUs on their NUMA node" in scenarios.message(cluster, "gang-gang")
+        assert "agree in numaNode, including those of class dra.cpu" in scenarios.message(cluster, "gang-gang")
 
     scenarios.run(tmp_path, monkeypatch, play)
 
@@ -138,12 +138,12 @@ def test_gpus_with_the_nics_of_their_rails_share_one_request_for_cpus(tmp_path, 
 
 
 @pytest.mark.regression
-def test_separate_ties_that_muster_cannot_plan_together_are_refused(tmp_path, monkeypatch):
+def test_separate_ties_through_the_cpus_are_planned_together(tmp_path, monkeypatch):
     async def play(cluster):
         await publish(cluster)
         ties = [match(NUMA, "gc"), match(NUMA, "nc"), match(PAIR, "g")]
         await submit(cluster, "pod", exactly("g", GPU, 2), exactly("n", NIC), cpus(8), constraints=ties)
-        assert "tie it to them with one matchAttribute" in scenarios.last_event(cluster, "pod", "GangInvalid")
+        assert len(results(cluster)["pod"]) == 4 and len(numas(cluster, "pod")) == 1
 
     scenarios.run(tmp_path, monkeypatch, play)
 
@@ -183,12 +183,15 @@ def test_a_preemptor_waits_for_the_cpus_of_its_victim(tmp_path, monkeypatch):
     scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
 
 
-def test_other_claims_and_layouts_get_a_remedy(tmp_path, monkeypatch):
+def test_single_cpus_are_near_the_gpu_with_or_without_a_constraint(tmp_path, monkeypatch):
     async def play(cluster):
-        await publish(cluster, [vendor_slices.device(f"cpudev{cpu:03}", {NUMA: 0}) for cpu in range(4)])
-        await submit(cluster, "untied", exactly("g", GPU), exactly("c", CPUS), constraints=())
-        await submit(cluster, "single", exactly("g", GPU), exactly("c", CPUS))
-        assert "tie it to them with one matchAttribute" in scenarios.last_event(cluster, "untied", "GangInvalid")
-        assert "grouped by NUMA node" in scenarios.last_event(cluster, "single", "GangInvalid")
+        await publish(cluster, [vendor_slices.device(f"cpudev{cpu}", {NUMA: 1 - cpu // 2}) for cpu in range(4)])
+        await submit(cluster, "untied", exactly("g", GPU), exactly("c", CPUS, 2), constraints=())
+        await submit(cluster, "tied", exactly("g", GPU), exactly("c", CPUS, 2))
+        await submit(cluster, "late", exactly("g", GPU), exactly("c", CPUS), constraints=())
+        given = [[row["device"] for row in rows] for rows in results(cluster).values()]
+        halves = sorted((int(gpu[-1]) // 4, *own) for gpu, *own in given)
+        assert halves == [(0, "cpudev2", "cpudev3"), (1, "cpudev0", "cpudev1")]
+        assert scenarios.running(cluster) == {"untied", "tied"}
 
     scenarios.run(tmp_path, monkeypatch, play)

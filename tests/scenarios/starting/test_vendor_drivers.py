@@ -286,7 +286,7 @@ async def test_each_gpu_gets_a_nic_of_dranet_on_its_root_complex(tmp_path, claim
         await home.stop()
         await home.start()
         await home.create(*pods("second"))  # half of the GPUs are free, and no NIC
-        assert "agree in pcie_root" in (await status(home, "second", "Waiting"))["message"]
+        assert "agree in pcieRoot" in (await status(home, "second", "Waiting"))["message"]
         await delete(home, "first-0", "first-1")
         await home.bound("second-0", "second-1")
 
@@ -324,7 +324,7 @@ async def test_a_pair_gets_no_nic_that_is_tainted_or_that_another_claim_has(tmp_
         withdrawn = {"devices": vendor_slices.dranet("a", ROOTS)[:-2], "pool": {"generation": 2}}
         await home.api.patch(f"{SLICES}/a-{DRANET}", {"spec": withdrawn}, client.MERGE)
         await home.create(*gang("third", 1, "pairs"))
-        assert "agree in pcie_root" in (await status(home, "third", "Waiting"))["message"]
+        assert "agree in pcieRoot" in (await status(home, "third", "Waiting"))["message"]
         await status(home, "two", "Running")
 
 

@@ -43,7 +43,7 @@ def grant_of(
         return of_plugin
     own = claims_of(cache, pod)
     plans = cache.live.options.plans
-    rows = (row for claim in own.values() if claim.rows and any(map(plans, claim.rows)) for row in claim.rows)
+    rows = [row for claim in own.values() if claim.rows and any(map(plans, claim.rows)) for row in claim.rows]
     pools = foreign_usage.by_pool(row for row in rows if plans(row) or row.driver in vendors.NICS)
     planned = (cache.claim(pod.namespace, ref.claim) for ref in ownership.claims_muster_may_allocate(pod, cache))
     allocated = all(claim is not None and claim.rows is not None for claim in planned)
@@ -54,7 +54,8 @@ def grant_of(
     allocated_devices = foreign_usage.devices(machine, pools.get(node, ()))
     if allocated_devices is None:
         return None
-    resources = asked.resources_consumed_with_gpus(machine.topology.gpus, allocated_devices.mask)
+    others = {} if all(map(plans, rows)) else cache.live.catalog().others.taken_by(node, rows)
+    resources = tuple(sorted((*asked.resources, *others.items())))
     return replace(
         allocated_devices, node=row, cpu_milli=asked.cpu_milli, memory_mib=asked.memory_mib, resources=resources, pods=1
     )

@@ -34,16 +34,14 @@ class PublishedDevice:
     counters: tuple[str, ...] = ()
 
     def string_attribute(self, name: str, default: str = "") -> str:
-        """Return a string or version attribute."""
-        value = self._typed_attribute_value(name, ("string", "version"))
+        """Return a string or version attribute, or the first element if it is a list."""
+        value = self._typed_attribute_value(name, ("string", "version", "strings", "versions"))
         return default if value is None else str(value)
 
     def int_attribute(self, name: str, default: int = -1) -> int:
         """Return an integer attribute, or the first element if it is a list."""
         value = self._typed_attribute_value(name, ("int", "ints"))
-        if value is None:
-            return default
-        return int(value[0] if isinstance(value, list) else value)
+        return default if value is None else int(value)
 
     def bool_attribute(self, name: str, default: bool = False) -> bool:
         """Return a boolean attribute."""
@@ -78,7 +76,11 @@ class PublishedDevice:
         return SliceError(f"slice {self.slice_name}: device {self.name}: {field}: {problem}")
 
     def _typed_attribute_value(self, name: str, allowed_types: tuple[str, ...]) -> Any:
-        """Return an attribute's value, or None if it is absent. Raise `SliceError` if its type is not one of `allowed_types`."""
+        """Return an attribute's value, or None if it is absent. Raise `SliceError` if its type is not one of `allowed_types`.
+
+        Of a list it returns the first element, which by convention is the device's own place. That only guides the
+        choice among devices: selectors and constraints see the whole list.
+        """
         value = self.attributes.get(name, self.attributes.get(f"{self.driver}/{name}"))
         if value is None:
             return None
@@ -88,13 +90,14 @@ class PublishedDevice:
         ((kind, content),) = value.items()
         if kind not in allowed_types or not _matches_declared_type(kind, content):
             raise self.build_field_error(field, f"expected {' or '.join(allowed_types)}, got {value!r}")
-        return content
+        return content[0] if isinstance(content, list) else content
 
 
 def _matches_declared_type(declared_type: str, content: object) -> bool:
     """Return whether an attribute's content matches its declared type, such as ``int`` or ``string``."""
-    if declared_type == "ints":
-        return isinstance(content, list) and bool(content) and all(type(element) is int for element in content)
+    if declared_type.endswith("s"):
+        elements = content if isinstance(content, list) else ()
+        return bool(elements) and all(_matches_declared_type(declared_type[:-1], each) for each in elements)
     return type(content) is {"int": int, "bool": bool}.get(declared_type, str)
 
 

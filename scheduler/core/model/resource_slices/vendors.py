@@ -6,7 +6,7 @@ node.
 References
 ----------
 The kubelet plugins of ROCm/k8s-gpu-dra-driver, intel/intel-resource-drivers-for-kubernetes,
-kubernetes-sigs/dra-driver-google-tpu, kubernetes-sigs/dranet and kubernetes-sigs/dra-driver-cpu.
+kubernetes-sigs/dra-driver-google-tpu and kubernetes-sigs/dranet.
 """
 
 from collections.abc import Mapping
@@ -47,10 +47,10 @@ ACCELERATORS = {
 """Drivers whose whole devices Muster plans as GPUs."""
 
 NICS = {"dra.net": Vendor(identities=("mac", "ipv4", "ipv6"))}
-"""The drivers whose NICs Muster allocates when a claim requests them together with GPUs."""
+"""Drivers whose PCI devices are a node's NICs, which slices do not say. Muster aligns these into rails across nodes.
 
-CPUS = "dra.cpu"
-"""The driver whose CPUs Muster allocates when a claim requests them on the NUMA node of its GPUs."""
+A driver needs no row for Muster to allocate its devices in one claim with GPUs.
+"""
 
 WITH_OWN_READER = (claims.DRIVER, nvidia_reader.DRIVER)
 PLANNED = (*WITH_OWN_READER, *ACCELERATORS)

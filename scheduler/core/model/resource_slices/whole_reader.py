@@ -67,11 +67,7 @@ def with_network_driver_nics(
     SliceError
     """
     taken = {*(gpu.name for gpu in machine.gpus), *(nic.device_name for nic in machine.nics)}
-    physical = [
-        d
-        for d in published
-        if d.name not in taken and any(_parse_pcie_and_numa_location(d)[key] for key in ("pci_bus_id", "pcie_root"))
-    ]
+    physical = [d for d in published if d.name not in taken and has_pci_location(d)]
     physical.sort(key=lambda d: (d.name not in in_use, not d.bool_attribute("rdma"), d.name))
     chosen = sorted(physical[: nodes.MAX_NICS - len(machine.nics)], key=_pci_address_sort_key)
     nics = (
@@ -79,6 +75,11 @@ def with_network_driver_nics(
         for index, d in enumerate(chosen, start=len(machine.nics))
     )
     return replace(machine, nics=(*machine.nics, *nics)) if chosen else machine
+
+
+def has_pci_location(d: fields.PublishedDevice) -> bool:
+    """Return whether a device has a PCI address or a PCIe root. Raises `SliceError`."""
+    return any(_parse_pcie_and_numa_location(d)[key] for key in ("pci_bus_id", "pcie_root"))
 
 
 def _product_name(d: fields.PublishedDevice) -> str:

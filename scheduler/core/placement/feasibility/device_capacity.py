@@ -1,13 +1,13 @@
 """Counts how many identical pods fit on each node's free GPUs, shares and partitions, including device constraints."""
 
 import itertools
-from dataclasses import replace
+from collections.abc import Callable
 
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.core.model import requests
-from scheduler.core.placement.feasibility import partitions
+from scheduler.core.model import device_rules, requests
+from scheduler.core.placement.feasibility import device_search, partitions
 from scheduler.core.snapshot import demands, snapshots, topologies
 
 Counts = NDArray[np.int32]
@@ -89,11 +89,17 @@ def count_fitting_mig_partitions(
     snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, selected_nodes: NodeSelection = ALL
 ) -> Counts:
     """Return how many more partitions of the pod's profile every node holds, in the best order of placing them."""
+    return np.asarray(_count_fitting_mig_partitions_by_gpu(snapshot, pod, selected_nodes).sum(axis=1, dtype=np.int32))
+
+
+def _count_fitting_mig_partitions_by_gpu(
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, selected_nodes: NodeSelection
+) -> NDArray[np.integer]:
     used = snapshot.slices_used[selected_nodes]
     usable = (used > 0) | (snapshot.gpu_free[selected_nodes] == snapshots.FULL)
     usable &= eligible_gpu_matrix(pod, snapshot.topology.width, selected_nodes)
     capacity = partitions.count_fitting_instances_per_gpu(pod, snapshot.topology.shape[selected_nodes], used)
-    return np.asarray(np.where(usable, capacity, 0).sum(axis=1, dtype=np.int32))
+    return np.where(usable, capacity, 0)
 
 
 def eligible_gpu_matrix(
@@ -111,116 +117,51 @@ def _are_all_gpus_eligible(
     return bool((pod.eligible[selected_nodes] == fleet.all_gpus[selected_nodes]).all())
 
 
-def count_pods_under_device_constraints(
+def count_pods_under_device_rules(
     snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, selected_nodes: NodeSelection = ALL
 ) -> Counts:
-    """Return how many pods fit on each node under the pod's device constraints. Unschedulable nodes may be counted.
-
-    Notes
-    -----
-    The count is exact. Attribute groups are disjoint, so their capacities add up. Under a distinct constraint, p pods
-    get g devices each if and only if the groups, counted with at most p devices each, have p * g.
-    """
-    assert pod.groups is not None
-    if pod.groups.requires_distinct_across_gpus_and_nics:
-        return count_pods_with_distinct_groups(
-            *count_free_devices_by_group(snapshot, pod, selected_nodes), pod.gpus, pod.nics
-        )
-    sets_per_group = count_device_sets_by_group(snapshot, pod, selected_nodes)
-    if not pod.groups.rule.distinct:
-        return np.asarray(sets_per_group.sum(axis=1, dtype=np.int32) // np.int32(pod.groups.rule.sets))
-    each = pod.gpus if pod.groups.rule.gpus else pod.nics
-    fit = np.zeros(len(sets_per_group), dtype=np.int32)
-    for pods in range(1, int(sets_per_group.sum(axis=1).max(initial=0)) // each + 1):
-        fit[np.minimum(sets_per_group, pods).sum(axis=1) >= pods * each] = pods
+    """Return how many pods fit on each node under the pod's `device_rules`. Unschedulable nodes may be counted."""
+    assert pod.rules is not None
+    rows, positions = np.arange(len(pod.rules))[selected_nodes], pod.rules[selected_nodes]
+    fit = np.zeros(len(rows), dtype=np.int32)
+    for position in np.unique(positions[positions >= 0]).tolist():
+        there = positions == position
+        problem = device_search.prepare(pod.request.device_rules[position])
+        fit[there] = device_search.count_pods(problem, free_stocks(snapshot, pod, rows[there]), int(there.sum()))
     return fit
 
 
-def count_pods_with_distinct_groups(
-    free_gpus_by_group: Counts, free_nics_by_group: Counts, gpus_per_pod: int, nics_per_pod: int
-) -> Counts:
-    """Return how many pods fit on each node if no pod may have two devices from the same attribute group.
+def free_stocks(
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, nodes: NDArray[np.int64]
+) -> Callable[[device_search.Stock], NDArray[np.int64]]:
+    """Return a function that tells how much each of `nodes` has free of a GPU, NIC or resource that a pod may take.
 
-    An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
-    `free_gpus_by_group` and `free_nics_by_group` are indexed by node and group.
-
-    Notes
-    -----
-    The count is exact. A group serves each of p pods at most once. The three sums are the cuts of the flow from both
-    device kinds to the groups, and an equitable edge colouring divides that flow among the pods.
+    The unit of a GPU is what the pod takes of one: all of it, a share or a partition.
     """
-    fit = np.zeros(len(free_gpus_by_group), dtype=np.int32)
-    cuts = (
-        (free_gpus_by_group, gpus_per_pod),
-        (free_nics_by_group, nics_per_pod),
-        (free_gpus_by_group + free_nics_by_group, gpus_per_pod + nics_per_pod),
-    )
-    for pods in range(1, int(free_gpus_by_group.sum(axis=1).max(initial=0)) // gpus_per_pod + 1):
-        fit[
-            np.all([np.minimum(free_devices, pods).sum(axis=1) >= pods * each for free_devices, each in cuts], axis=0)
-        ] = pods
-    return fit
+    if pod.kind is requests.RequestKind.MIG:
+        gpus = _count_fitting_mig_partitions_by_gpu(snapshot, pod, nodes)
+    else:
+        gpus = snapshot.free_milli_for_sharing_mode(pod.request.sharing, nodes) // np.int32(pod.gpu_milli)
+        gpus = gpus * eligible_gpu_matrix(pod, snapshot.topology.width, nodes)
+    nics = pod.free_matching_nic_masks(snapshot.nic_mask, nodes).astype(np.int64)
+
+    def free(stock: device_search.Stock) -> NDArray[np.int64]:
+        name, index = stock
+        if index < 0:
+            return np.maximum(snapshot.free_extra_resource_by_node(name)[nodes], 0)
+        if name == device_rules.NIC:
+            return nics >> index & 1
+        return np.asarray(gpus[:, index : index + 1].sum(axis=1, dtype=np.int64))  # The GPU may have left the cluster.
+
+    return free
 
 
-def count_free_devices_by_group(
-    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, selected_nodes: NodeSelection
-) -> tuple[Counts, Counts]:
-    """Count the available GPUs and NICs separately, by node and attribute group, for a pod with a distinct constraint.
-
-    An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
-    """
-    assert pod.groups is not None
-    rules = replace(pod.groups.rule, nics=False), replace(pod.groups.rule, gpus=False)
-    gpus, nics = (
-        count_device_sets_by_group(snapshot, replace(pod, groups=replace(pod.groups, rule=rule)), selected_nodes)
-        for rule in rules
-    )
-    return gpus, nics
-
-
-def count_device_sets_by_group(
-    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, selected_nodes: NodeSelection = ALL
-) -> Counts:
-    """Count how many of a pod's sets of matching devices fit, by selected node and by attribute group.
-
-    An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
-    Under a distinct constraint, single devices are counted instead of sets.
-    """
-    assert pod.groups is not None
-    rule, layout_indices = pod.groups.rule, snapshot.topology.shape[selected_nodes]
-    sets_per_group = np.zeros((len(layout_indices), pod.groups.gpus.shape[1]), dtype=np.int32)
-    for group in range(sets_per_group.shape[1]):
-        sets = np.full(len(layout_indices), UNLIMITED, dtype=np.int32)
-        if rule.gpus and pod.gpus:
-            eligible = np.zeros_like(pod.eligible)
-            eligible[selected_nodes] = pod.eligible[selected_nodes] & pod.groups.gpus[layout_indices, group]
-            gpus = 1 if rule.distinct else pod.gpus // rule.sets
-            sets = np.minimum(
-                sets, count_pods_fitting_free_gpus(snapshot, replace(pod, gpus=gpus, eligible=eligible), selected_nodes)
-            )
-        if rule.nics and pod.nics:
-            nics = 1 if rule.distinct else pod.nics // rule.sets
-            suiting = (
-                pod.free_matching_nic_masks(snapshot.nic_mask, selected_nodes) & pod.groups.nics[layout_indices, group]
-            )
-            free = np.bitwise_count(suiting).astype(np.int32)
-            sets = np.minimum(sets, free // np.int32(nics))
-        sets_per_group[:, group] = sets
-    for (
-        numa,
-        resource,
-        amount,
-    ) in rule.takes:  # The groups of one NUMA node share its resource, so the first ones get it.
-        there = pod.groups.numa[layout_indices] == numa
-        left = np.maximum(snapshot.free_extra_resource_by_node(resource)[selected_nodes], 0) // amount
-        served = np.minimum((sets_per_group * there).cumsum(axis=1), left[:, None])
-        sets_per_group = np.where(there, np.diff(served, axis=1, prepend=0), sets_per_group).astype(np.int32)
-    return sets_per_group
-
-
-def describe_device_constraints(pod: demands.CompiledRequest) -> str:
-    """Describe the pod's device constraints for a message, such as "sets of devices that agree in numa"."""
-    rules = pod.request.device_constraints
-    verb = "differ" if rules[0].distinct else "agree"
-    beside = ", with enough CPUs on their NUMA node" if rules[0].takes else ""
-    return f"sets of devices that {verb} in {' and '.join(rule.attribute for rule in rules)}{beside}"
+def describe_device_rules(pod: demands.CompiledRequest) -> str:
+    """Describe the pod's `device_rules` for a message, such as "sets of devices that agree in numaNode"."""
+    rules, phrases = pod.request.device_rules[0], []
+    for verb, distinct in (("agree", False), ("differ", True)):
+        named = (each.attribute for each in rules.constraints if each.attribute and each.distinct == distinct)
+        if attributes := " and ".join(dict.fromkeys(name.rpartition("/")[2] for name in named)):
+            phrases.append(f"{verb} in {attributes}")
+    others = f", including those of class {' and '.join(rules.other_classes)}" if rules.other_classes else ""
+    return f"sets of devices that {' and '.join(phrases) or 'match its requests'}{others}"

@@ -77,8 +77,8 @@ def count_fitting_pods_by_node(
     if pod.nics:
         free = np.bitwise_count(pod.free_matching_nic_masks(snapshot.nic_mask, part))
         np.minimum(fit, device_capacity.count_pods_from_free_devices(free, pod.nics), out=fit)
-    if pod.groups is not None:
-        np.minimum(fit, device_capacity.count_pods_under_device_constraints(snapshot, pod, part), out=fit)
+    if pod.rules is not None:
+        np.minimum(fit, device_capacity.count_pods_under_device_rules(snapshot, pod, part), out=fit)
     for kind, count in pod.request.accelerators:
         np.minimum(fit, _free_accelerators_by_node(snapshot, kind)[part] // count, out=fit)
     for name, amount in pod.request.resources:
@@ -115,10 +115,10 @@ def pod_limits_by_resource(snapshot: snapshots.Snapshot, pod: demands.CompiledRe
             free,
             device_capacity.count_pods_fitting_free_gpus(snapshot, pod) * up,
         )
-    if pod.groups is not None:
-        sets = device_capacity.count_pods_under_device_constraints(snapshot, pod) * up
+    if pod.rules is not None:
+        sets = device_capacity.count_pods_under_device_rules(snapshot, pod) * up
         yield ResourceLimit(
-            reasons.Reason.SHAPE, device_capacity.describe_device_constraints(pod), 1, sets.astype(np.int64), sets
+            reasons.Reason.SHAPE, device_capacity.describe_device_rules(pod), 1, sets.astype(np.int64), sets
         )
     plain = [
         (reasons.Reason.CPU, "milli-CPU", pod.cpu_milli, snapshot.cpu_free),

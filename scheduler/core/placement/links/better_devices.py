@@ -117,7 +117,7 @@ def _list_free_device_options(
         yield device_links_and_bandwidth(
             fleet, device_choice.choose_devices_on_node(snapshot, pod, row, 1, "best-subset")[0]
         )
-        if pod.kind is requests.RequestKind.WHOLE and pod.groups is None and not pod.parts:
+        if pod.kind is requests.RequestKind.WHOLE and pod.rules is None and not pod.parts:
             gpus = int(snapshot.free_mask[row] & pod.eligible[row])
             nics = int(pod.free_matching_nic_masks(snapshot.nic_mask, slice(row, row + 1))[0])
             subsets_of_row = _options_for_all_gpu_subsets(

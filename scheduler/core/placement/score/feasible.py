@@ -27,8 +27,8 @@ def nodes_that_fit_pod(
         ok &= np.zeros(len(nodes), np.bool_) if free is None else free[nodes] >= count
     for name, amount in demand.request.resources:
         ok &= snapshot.free_extra_resource_by_node(name)[nodes] >= amount
-    if demand.groups is not None:
-        ok &= device_capacity.count_pods_under_device_constraints(snapshot, demand, nodes) >= 1
+    if demand.rules is not None:
+        ok &= device_capacity.count_pods_under_device_rules(snapshot, demand, nodes) >= 1
     if demand.parts:
         ok &= device_capacity.count_pods_fitting_free_gpus(snapshot, demand, nodes) >= 1
     match demand.kind:

@@ -73,7 +73,7 @@ class KnownCosts:
             has_more = (
                 demand.nics
                 or demand.parts
-                or demand.groups is not None
+                or demand.rules is not None
                 or demand.request.accelerators
                 or demand.request.resources
             )

@@ -31,8 +31,6 @@ class SharedDevice:
         Whether the request tolerates the device's taints.
     counted : bool
         Whether the device consumes shared counters, so that other devices can block it.
-    numa : int
-        The NUMA node of a device of `vendors.CPUS`, or -1.
     """
 
     name: Name
@@ -40,7 +38,6 @@ class SharedDevice:
     nodes: tuple[str, ...]
     usable: bool
     counted: bool
-    numa: int = -1
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,15 +104,6 @@ def of_capacities(
         called = f"the {capacity} ({largest}) of a device of class {name}"
         if (most := max(totals.values())) <= requests.UNBOUNDED:
             yield Shares(requests.device_share_resource_name(called, most), capacity, part, takes, totals, names)
-
-
-def of_numa_nodes(
-    name: str, every: Sequence[SharedDevice], suiting: Sequence[SharedDevice], asked: Asked
-) -> Iterator[tuple[int, Shares]]:
-    """Yield the resources of `of_capacities` separately for each NUMA node, together with its number."""
-    for numa in sorted({device.numa for device in suiting} - {-1}):
-        there, able = ([device for device in some if device.numa == numa] for some in (every, suiting))
-        yield from ((numa, shares) for shares in of_capacities(f"{name} on NUMA node {numa}", there, able, asked))
 
 
 def of_counters(called: str, suiting: Sequence[SharedDevice]) -> Iterator[Shares]:

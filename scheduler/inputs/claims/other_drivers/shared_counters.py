@@ -31,7 +31,7 @@ def layouts(slices: Iterable[resource_slices.ResourceSlice]) -> dict[tuple[str, 
     for part in (part for part in slices if part.node and not part.problem):
         pools.setdefault((part.node, part.driver, part.pool), []).append(part)
     return {
-        key: _layout(frozenset(part.content for part in parts), counters)
+        key: layout_of(frozenset(part.content for part in parts), counters)
         for key, parts in pools.items()
         if (counters := frozenset(part.counters for part in parts if part.counters))
     }
@@ -52,7 +52,8 @@ def blocked(layout: Layout, allocated: frozenset[str]) -> frozenset[str]:
 
 
 @lru_cache(maxsize=4096)
-def _layout(contents: frozenset[resource_slices.Content], counters: frozenset[resource_slices.Content]) -> Layout:
+def layout_of(contents: frozenset[resource_slices.Content], counters: frozenset[resource_slices.Content]) -> Layout:
+    """Decode the shared counters of a pool, and their use by the devices in `contents`."""
     sets = (entry for content in counters for entry in content.entries())
     takes = {
         entry["name"]: _amounts(entry.get("basic", entry).get("consumesCounters") or (), "counterSet")

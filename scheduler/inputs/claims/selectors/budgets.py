@@ -44,9 +44,13 @@ class Budget:
 
     def holds(self, text: str, device: cel_device.Device) -> bool:
         """Return whether a device matches a selector. Raises `CelError` or `OverBudget`."""
+        return cel.as_match(self.evaluate(text, device))
+
+    def evaluate(self, text: str, device: cel_device.Device) -> object:
+        """Return the value of an expression for a device. Raises `CelError` or `OverBudget`."""
         program = cel.compile_expression(text)
         try:
-            return program.holds(device)
+            return program.evaluate(device)
         finally:
             steps, overcharged = device.steps
             if device.patterns:

@@ -62,17 +62,25 @@ class Program:
     run: Run
     tokens: int = 0
 
-    def holds(self, device: Device) -> bool:
-        """Return whether the device matches. Raise `CelError` if evaluation fails or the result is not a Boolean."""
+    def evaluate(self, device: Device) -> object:
+        """Return the expression's value for a device. Raise `CelError` if evaluation fails."""
         device.steps[:] = 0, 0
         device.patterns.clear()
         try:
-            value = self.run(device)
+            return self.run(device)
         except (ArithmeticError, RecursionError) as error:
             raise CelError(f"{type(error).__name__}: {error}") from error
-        if not isinstance(value, bool):
-            raise CelError("the result is not a boolean")
-        return value
+
+    def holds(self, device: Device) -> bool:
+        """Return whether the device matches. Raise `CelError` if evaluation fails or the result is not a Boolean."""
+        return as_match(self.evaluate(device))
+
+
+def as_match(value: object) -> bool:
+    """Return the value of a selector, or raise `CelError` if it is not a Boolean."""
+    if not isinstance(value, bool):
+        raise CelError("the result is not a boolean")
+    return value
 
 
 @lru_cache(maxsize=1024)

@@ -1,10 +1,11 @@
 """Tracks the ResourceSlice devices that kube-scheduler, rather than Muster, allocates."""
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from dataclasses import dataclass, field, replace
 
 from scheduler.core.model import claims
+from scheduler.core.model.resource_slices import fields
 from scheduler.inputs.cluster.machines import gpu_sources, node_facts
 from scheduler.inputs.objects import resource_slices, taint_rules, vendor_slices
 
@@ -54,7 +55,8 @@ class UnplannedSlices:
                 pools.setdefault((part.driver, part.pool), []).append(part)
         newest = {pool: max(part.generation for part in parts) for pool, parts in pools.items()}
         current = (part for pool, parts in pools.items() for part in parts if part.generation == newest[pool])
-        return [(part, left) for part in current if (left := self._unplanned(part))]
+        features = self.facts.nodes[node].features if node in self.facts.nodes else (resource_slices.CAN_SKIP,)
+        return [(part, left) for part in current if _is_usable(part, features) and (left := self._unplanned(part))]
 
     def _unplanned(self, part: resource_slices.ResourceSlice) -> resource_slices.ResourceSlice | None:
         """Return the slice without the devices that Muster allocates, or None if no device remains."""
@@ -67,6 +69,15 @@ class UnplannedSlices:
             if part.driver in gpu_sources.choose_gpu_source(self.facts, part.node).pools
             else part
         )
+
+
+def _is_usable(part: resource_slices.ResourceSlice, features: Container[str]) -> bool:
+    """Return whether a kubelet with these `features` can prepare the devices of a slice."""
+    try:
+        resource_slices.check_skipped([part], features)
+    except fields.SliceError:
+        return False
+    return True
 
 
 def _with_rules(part: resource_slices.ResourceSlice, rules: list[taint_rules.Rule]) -> resource_slices.ResourceSlice:

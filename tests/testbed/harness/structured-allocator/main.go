@@ -1,7 +1,8 @@
-// Answers which devices kube-scheduler's allocator gives a claim on one node, for `make bench-devices`.
+// Answers which devices kube-scheduler's allocator gives claims on one node, for differential tests and `make bench-devices`.
 //
-// The first JSON value on standard input describes the node. Each further one is a question, and gets one line in
-// reply: the allocated devices, or an empty list if the claim does not fit.
+// The first JSON value on standard input describes the node. Each further one is a question, and gets one line in reply.
+// For a `claim`, that is the allocated devices, or an empty list if it does not fit. For `claims`, which are allocated
+// together on the question's own `machine`, it is an `answer`.
 package main
 
 import (
@@ -12,13 +13,32 @@ import (
 	"io"
 	"log"
 	"os"
+	"time"
 
 	core "k8s.io/api/core/v1"
 	resource "k8s.io/api/resource/v1"
 	"k8s.io/apimachinery/pkg/util/sets"
+	"k8s.io/dynamic-resource-allocation/api"
 	"k8s.io/dynamic-resource-allocation/cel"
 	"k8s.io/dynamic-resource-allocation/structured"
 )
+
+// As long as kube-scheduler searches on one node.
+const filterTimeout = 10 * time.Second
+
+// The defaults of Kubernetes 1.38, and derived attributes, which only claims that have some depend on.
+var features = structured.Features{
+	AdminAccess:             true,
+	ConsumableCapacity:      true,
+	DerivedAttributes:       true,
+	DeviceBindingAndStatus:  true,
+	DeviceTaints:            true,
+	FractionalCapacityRange: true,
+	ListTypeAttributes:      true,
+	OptionalNodeOperations:  true,
+	PartitionableDevices:    true,
+	PrioritizedList:         true,
+}
 
 type machine struct {
 	Slices  []*resource.ResourceSlice
@@ -28,6 +48,17 @@ type machine struct {
 type question struct {
 	Allocated []string
 	Claim     resource.DeviceClaim
+	Claims    []resource.DeviceClaim
+	Machine   machine
+}
+
+type devices = []resource.DeviceRequestAllocationResult
+
+// The devices of each claim, or none if they do not fit together.
+type answer struct {
+	Results  []devices `json:"results"`
+	Error    string    `json:"error"`
+	TimedOut bool      `json:"timedOut"`
 }
 
 type classes []*resource.DeviceClass
@@ -43,38 +74,59 @@ func (all classes) Get(name string) (*resource.DeviceClass, error) {
 	return nil, fmt.Errorf("no DeviceClass %s", name)
 }
 
-func allocate(on machine, asked question, selectors *cel.Cache) ([]resource.DeviceRequestAllocationResult, error) {
+// The `allocated` devices are in the pool of the first slice.
+func allocate(on machine, allocated []string, wanted []resource.DeviceClaim, selectors *cel.Cache) ([]devices, error) {
 	spec := on.Slices[0].Spec
 	state := structured.AllocatedState{AllocatedDevices: sets.New[structured.DeviceID]()}
-	for _, device := range asked.Allocated {
+	for _, device := range allocated {
 		state.AllocatedDevices.Insert(structured.MakeDeviceID(spec.Driver, spec.Pool.Name, device))
 	}
-	features := structured.Features{PartitionableDevices: true, PrioritizedList: true}
-	allocator, err := structured.NewAllocator(context.Background(), features, state, on.Classes, on.Slices, selectors)
-	if err != nil {
-		return nil, err
+	var slices []*api.ResourceSlice
+	for _, published := range on.Slices {
+		slice := &api.ResourceSlice{}
+		check(api.Convert_v1_ResourceSlice_To_api_ResourceSlice(published, slice, nil))
+		slices = append(slices, slice)
 	}
+	ctx, cancel := context.WithTimeout(context.Background(), filterTimeout)
+	defer cancel()
+	allocator, err := structured.NewAllocator(ctx, features, state, on.Classes, slices, selectors)
+	check(err)
 	node := &core.Node{}
 	node.Name = *spec.NodeName
-	claim := &resource.ResourceClaim{Spec: resource.ResourceClaimSpec{Devices: asked.Claim}}
-	results, err := allocator.Allocate(context.Background(), node, []*resource.ResourceClaim{claim})
-	if len(results) == 0 {
-		return []resource.DeviceRequestAllocationResult{}, err
+	var claims []*resource.ResourceClaim
+	for _, each := range wanted {
+		claims = append(claims, &resource.ResourceClaim{Spec: resource.ResourceClaimSpec{Devices: each}})
 	}
-	return results[0].Devices.Results, err
+	results, err := allocator.Allocate(ctx, node, claims)
+	given := []devices{}
+	for _, result := range results {
+		given = append(given, result.Devices.Results)
+	}
+	return given, err
+}
+
+func reply(on machine, asked question, selectors *cel.Cache) any {
+	if len(asked.Claims) == 0 {
+		given, err := allocate(on, asked.Allocated, []resource.DeviceClaim{asked.Claim}, selectors)
+		check(err)
+		return append(given, devices{})[0]
+	}
+	given, err := allocate(asked.Machine, asked.Allocated, asked.Claims, selectors)
+	if err != nil {
+		return answer{Results: given, Error: err.Error(), TimedOut: errors.Is(err, context.DeadlineExceeded)}
+	}
+	return answer{Results: given}
 }
 
 func main() {
 	in, out := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
 	var on machine
 	check(in.Decode(&on))
-	selectors := cel.NewCache(100, cel.Features{})
+	selectors := cel.NewCache(100, cel.Features{EnableConsumableCapacity: true, EnableListTypeAttributes: true})
 	for {
 		var asked question
 		check(in.Decode(&asked))
-		devices, err := allocate(on, asked, selectors)
-		check(err)
-		check(out.Encode(devices))
+		check(out.Encode(reply(on, asked, selectors)))
 	}
 }
 

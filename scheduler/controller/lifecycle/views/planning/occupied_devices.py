@@ -1,15 +1,15 @@
 """Finds the claims and pods that still occupy a plan's devices. Freed devices stay allocated until their pods are gone."""
 
 import math
+from collections import Counter
 from collections.abc import Iterable
 from typing import NamedTuple
 
 from scheduler.common.apiserver import timestamps
 from scheduler.controller.lifecycle.views.planning import plugin_capacity
-from scheduler.core.model import claims, devices, nodes
-from scheduler.core.model.resource_slices import vendors
+from scheduler.core.model import claims, devices, requests
 from scheduler.inputs.cluster import caches, informer_store
-from scheduler.inputs.objects import pods
+from scheduler.inputs.objects import node_devices, pods
 from scheduler.inputs.objects.claims import Claim
 from scheduler.inputs.workloads import plans
 
@@ -38,33 +38,42 @@ def _claims(cache: caches.ClusterCache, new: plans.Plan) -> list[Holder]:
         machine = cache.live.machine(node)
         if machine is None or not machine.driver:
             continue
-        mine = claims.devices_from_allocations(
-            machine.topology, [row for row in allocations if row.driver != vendors.CPUS]
-        )
-        there = [
-            Holder(node, key, claim)
-            for key, claim in cache.claim_index.on_pool.get(node, {}).items()
-            if claim.uid not in own
-        ]
-        crowding = _crowding(cache, allocations, there) | _in_other_modes(allocations, there)
+        planned = [row for row in allocations if row.driver == machine.driver_of(row.device)]
+        mine = claims.devices_from_allocations(machine.topology, planned)
+        pools = dict.fromkeys((node, *(row.pool for row in allocations)))
+        on_pools = {key: claim for pool in pools for key, claim in cache.claim_index.on_pool.get(pool, {}).items()}
+        there = [Holder(node, key, claim) for key, claim in on_pools.items() if claim.uid not in own]
+        crowding = _crowding(cache, machine, allocations, there) | _in_other_modes(planned, there)
         for holder in there:
-            if holder.key in crowding or overlap(mine, _allocated_devices(_rows(holder), machine.topology)):
+            if holder.key in crowding or overlap(mine, _allocated_devices(_rows(holder), machine)):
                 others.append(holder)
     return others
 
 
 def _crowding(
-    cache: caches.ClusterCache, wanted: list[claims.Allocation], there: list[Holder]
+    cache: caches.ClusterCache, machine: node_devices.NodeDevices, wanted: list[claims.Allocation], there: list[Holder]
 ) -> set[informer_store.Key]:
-    """Return the claims that must be deallocated before the `wanted` shares of GPUs and CPUs fit.
+    """Return the claims that must be deallocated before the `wanted` shares of GPUs and other drivers' devices fit.
 
     These are the claims of terminating pods if they free enough. Otherwise claims outside all plans are included,
     because the deletion of their evicted pods has not been observed yet.
     """
     crowding: set[informer_store.Key] = set()
-    for device, (name, capacity) in {row.device: _capacity(cache, row) for row in wanted if row.share_id}.items():
-        taken = {holder.key: _consumed(_rows(holder), device, name) for holder in there}
-        excess = sum(taken.values()) + _consumed(wanted, device, name) - capacity
+    has_others = any(row.driver != machine.driver_of(row.device) for row in wanted)
+
+    def amounts(rows: Iterable[claims.Allocation]) -> Counter[str]:
+        rows = list(rows)
+        own = Counter(cache.live.catalog().others.taken_by(machine.topology.name, rows) if has_others else {})
+        for row in (row for row in rows if row.share_id and row.driver == machine.driver):
+            resource = requests.single_device_resource_name(row.device, devices.WHOLE_GPU_MILLI)
+            own[resource] += dict(row.consumed).get(claims.MILLI, 0)
+        return own
+
+    needed = amounts(wanted)
+    held = {holder.key: amounts(_rows(holder)) for holder in there} if needed else {}
+    for resource, amount in needed.items():
+        taken = {key: own[resource] for key, own in held.items()}
+        excess = sum(taken.values()) + amount - requests.default_node_capacity(resource)
         if excess <= 0:
             continue
         terminating, unplanned = set(), set()
@@ -89,20 +98,6 @@ def _rows(holder: Holder) -> tuple[claims.Allocation, ...]:
     return holder.claim.rows or () if holder.claim is not None else ()
 
 
-def _capacity(cache: caches.ClusterCache, row: claims.Allocation) -> tuple[str, int]:
-    """Return the name and size of the capacity that limits the shares of an allocation result's device."""
-    if row.driver != vendors.CPUS:
-        return claims.MILLI, devices.WHOLE_GPU_MILLI
-    groups = (each for each in cache.live.catalog().foreign if row.device in each.divided and row.pool in each.nodes)
-    sizes = (size.value for group in groups for size in group.divided[row.device].values())
-    return row.consumed[0][0], int(next(sizes, 0))
-
-
-def _consumed(rows: Iterable[claims.Allocation], device: str, capacity: str) -> int:
-    """Return how much of one capacity of `device` the allocation results `rows` consume."""
-    return sum(dict(row.consumed).get(capacity, 0) for row in rows if row.share_id and row.device == device)
-
-
 def users(cache: caches.ClusterCache, device_holders: list[Holder]) -> list[pods.Pod]:
     """Return the existing pods that use the devices of the given claims or device plugin allocations."""
     several = (cache.gangs.users(holder.claim) if holder.claim else (holder.key,) for holder in device_holders)
@@ -124,13 +119,12 @@ def overlap(allocated: claims.AllocatedDevices, other: claims.AllocatedDevices) 
 
 
 def _allocated_devices(
-    allocated: tuple[claims.Allocation, ...], machine: nodes.NodeTopology
+    allocated: tuple[claims.Allocation, ...], machine: node_devices.NodeDevices
 ) -> claims.AllocatedDevices:
     """Return the devices that an allocation holds on a node, ignoring devices that the node no longer publishes."""
-    known = claims.devices_by_any_published_name(machine)
-    return claims.devices_from_allocations(
-        machine, [row for row in allocated if row.pool == machine.name and row.device in known]
-    )
+    known, node = machine.devices(), machine.topology.name
+    own = (row for row in allocated if (row.driver, row.pool) == (machine.driver_of(row.device), node))
+    return machine.allocated_devices([row for row in own if row.device in known])
 
 
 def free_at(cache: caches.ClusterCache, new: plans.Plan) -> float:

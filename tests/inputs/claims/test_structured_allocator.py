@@ -1,0 +1,106 @@
+"""Compares Muster with kube-scheduler's real allocator, on random slices and claims.
+
+Muster starts every gang that the allocator can serve on the idle cluster. The allocator accepts every allocation that Muster
+writes, and counts the same capacities for it.
+"""
+
+import json
+import os
+import subprocess
+from collections import Counter
+
+import pytest
+
+from scheduler.core.model import claims, quantities
+from tests.inputs.claims import random_claims
+from tests.inputs.claims.random_claims import DOMAIN
+from tests.testbed import build, fixtures
+
+pytestmark = pytest.mark.external
+
+SEEDS = [int(each) for each in os.environ.get("MUSTER_SEEDS", "").split()]
+
+
+@pytest.fixture(scope="module")
+def allocator():
+    """Return a function that allocates claims together on one node, and returns their results or [] if they do not fit."""
+    try:
+        program = build.structured_allocator()
+    except build.CannotBuild as error:
+        fixtures.missing(str(error))
+    with subprocess.Popen([program], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        print("{}", file=process.stdin)
+
+        def allocate(case, node, wanted):
+            question = {"machine": {"slices": case.slices[node], "classes": case.classes}, "claims": wanted}
+            print(json.dumps(question), file=process.stdin, flush=True)
+            answer = json.loads(process.stdout.readline())
+            # It ends with an error, not with an empty answer, if `allocationMode: All` meets a constraint that fails.
+            assert not answer["error"] or "constraint would not be satisfied" in answer["error"], answer["error"]
+            return answer["results"]
+
+        yield allocate
+
+
+def pinned(claim, results):
+    """Return a claim that can get only the devices of `results`. A request for all devices stays as it is."""
+
+    def only(name, request):
+        own = [f"{row['driver']}/{row['device']}" for row in results if row["request"] == name]
+        selector = {"cel": {"expression": f"device.attributes['{DOMAIN}'].id in {own}" if own else "false"}}
+        is_left = own and request["allocationMode"] == "All"
+        return request if is_left else request | {"selectors": [*request.get("selectors", ()), selector]}
+
+    requests = [
+        each | {"exactly": only(each["name"], each["exactly"])}
+        if "exactly" in each
+        else each | {"firstAvailable": [only(f"{each['name']}/{sub['name']}", sub) for sub in each["firstAvailable"]]}
+        for each in claim["requests"]
+    ]
+    return claim | {"requests": requests}
+
+
+def comparable(results):
+    """Return results without their order, their share IDs, and the thousandths that Muster adds for its own account."""
+
+    def consumed(row):
+        amounts = (row.get("consumedCapacity") or {}).items()
+        return sorted((name, quantities.parse(amount)) for name, amount in amounts if name != claims.MILLI)
+
+    return sorted(
+        (row["request"], row["driver"], row["pool"], row["device"], "shareID" in row, consumed(row)) for row in results
+    )
+
+
+def compare(allocator, seed):
+    """Check one case, and return whether its gang starts."""
+    case = random_claims.draw(seed)
+    planned = random_claims.plan(case)
+    if isinstance(planned, str):
+        fitting = 0
+        for node in case.slices:
+            fitting += next(
+                pods for pods in range(case.pods, -1, -1) if not pods or allocator(case, node, case.claims * pods)
+            )
+        assert fitting < case.pods, f"seed {seed}: the allocator serves the gang, but: {planned}"
+        return False
+    assert sum(map(len, planned.values())) == case.pods * len(case.claims), f"seed {seed}"
+    for node, results in planned.items():
+        theirs = allocator(case, node, list(map(pinned, case.claims * case.pods, results, strict=True)))
+        assert list(map(comparable, theirs)) == list(map(comparable, results)), f"seed {seed}: the allocator refuses"
+    return True
+
+
+def compare_all(allocator, seeds):
+    started = Counter(compare(allocator, seed) for seed in SEEDS or seeds)
+    assert SEEDS or min(started[True], started[False]) > len(seeds) / 5, "the draws must show both answers"
+
+
+@pytest.mark.proof
+def test_muster_starts_what_the_allocator_serves_and_nothing_that_it_forbids(allocator):
+    compare_all(allocator, range(300))
+
+
+@pytest.mark.parametrize("first", range(300, 6300, 1000))
+def test_the_same_holds_for_many_more_claims(allocator, first):
+    compare_all(allocator, range(first, first + 1000))
