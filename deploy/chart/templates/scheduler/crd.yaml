@@ -217,6 +217,10 @@ spec:
                                         type: object
                                         description: The amount of each of the device's capacities that the share takes.
                                         additionalProperties: {type: integer, format: int64}
+                                      consumedNanos:
+                                        type: object
+                                        description: The billionths that the share takes in addition, if an amount is not a whole number.
+                                        additionalProperties: {type: integer, format: int64}
             status:
               type: object
               description: The state of the gang.
