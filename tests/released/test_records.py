@@ -14,7 +14,7 @@ from scheduler.common.apiserver import timestamps
 from scheduler.core.accounting import accounts
 from scheduler.programs.service.replica import usage_records
 from scheduler.programs.service.replica.activity import pauses
-from tests.endpoints.explain import test_links
+from tests.endpoints.explain import questions
 from tests.released import stored
 from tests.support import clocks, live, mock_clusters
 
@@ -95,7 +95,8 @@ async def test_the_reason_for_poor_links_is_still_known(release: Path, tmp_path:
         storages = {kind.plural: kind.storage for kind in home.server.objects.served.values()}
         for plural in ("pods", "resourceclaims"):
             home.server.store.put(storages[plural], was[plural][0])
-        asker = await test_links.start(home)
+        asker = questions.Asker(questions.free_port())
+        await home.start(port=asker.port)
         links = (await asker.ask("/explain/gangs/default/pod/split"))["links"]
     assert links["shortfalls"] == was["shortfalls"] == [{"kind": "sockets", "reason": "taken", "pods": 1}]
 
