@@ -3,16 +3,17 @@
 A field that an earlier release did not write gets its default, so every new field of an event needs a default.
 """
 
+import functools
 import typing
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import msgspec
 
 from scheduler.core.gang import decision_machine, effects, events
 from scheduler.core.snapshot import snapshots, topologies
-from scheduler.record import fleet_files, journals, lines
+from scheduler.record import fleet_files, former_constraints, journals, lines
 
 EFFECTS: dict[str, type] = {kind.__name__: kind for kind in typing.get_args(effects.Effect)}
 
@@ -100,9 +101,15 @@ class Log:
         """
         rows = journals.lines(self.folder, self.term)
         next(rows)
+        fleet = self.head.scored.fleet
+        load_topology = functools.lru_cache(1)(lambda name: fleet_files.load(self._read_topology_file(name)))
         for expected, line in enumerate(rows, 1):
             try:
                 entry = self._decode_entry(line)
+                fleet = entry.fleet or fleet
+                if former_constraints.MARK in line:
+                    event = former_constraints.upgraded(entry.event, line, load_topology(fleet).nodes)
+                    entry = replace(entry, event=event)
                 if entry.number != expected:
                     raise ValueError(f"event {entry.number} follows event {expected - 1}; copy every part of the log")
             except (msgspec.MsgspecError, ValueError) as error:

@@ -40,12 +40,18 @@ def having(name: str) -> Any:
     return pytest.mark.parametrize("release", folders, ids=lambda folder: folder.name)
 
 
+MIGRATED = {"device_constraints": "device_rules"}
+"""Fields whose content is in another field now, in another form. Each has a test of its own."""
+
+
 def differences(value: Any, was: Any, tolerance: float = 0.0, path: str = "") -> Iterator[str]:
     """Yield where a value lacks something that was written, or has something else there; it may have more fields."""
     if isinstance(was, dict):
         for name, part in was.items():
             missing = name not in value if isinstance(value, Mapping) else not hasattr(value, name)
-            if missing:
+            if name in MIGRATED and missing:
+                yield from [f"{path}.{name} is not migrated"] * (bool(part) != bool(getattr(value, MIGRATED[name])))
+            elif missing:
                 yield f"{path}.{name} is gone"
             else:
                 now = value[name] if isinstance(value, Mapping) else getattr(value, name)
