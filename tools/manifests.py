@@ -50,6 +50,7 @@ MANIFESTS: dict[str, tuple[str, dict[str, Any]]] = {
         for name in (
             *("crd", "document-crds", "rbac", "readers", "deployment", "service", "disruption", "network", "decisions"),
             *("webhook", "certificates", "ownership", "kueue", "suspension", "planned-rank", "driver-upgrades"),
+            "device-fence",
         )
     },
     "scheduler/observer.yaml": ("observer/*.yaml", WITH_FILES),

@@ -12,6 +12,7 @@ resources:
   - metrics-role.yaml
   - suspension.yaml
   - planned-rank.yaml
+  - device-fence.yaml
   - extended-resources.yaml
   - readers.yaml
   - deployment.yaml

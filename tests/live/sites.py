@@ -186,7 +186,11 @@ class Site:
             classes = [live.device_class(), live.device_class("mig.muster.dev", "mig")]
             owned = manifest("ownership.yaml") if self.tainted else []
             files = ("namespace.yaml", "crd.yaml", "document-crds.yaml", "rbac.yaml", "extended-resources.yaml")
-            installed = [item for name in (*files, "suspension.yaml", "readers.yaml") for item in manifest(name)]
+            installed = [
+                item
+                for name in (*files, "suspension.yaml", "readers.yaml", "device-fence.yaml")
+                for item in manifest(name)
+            ]
             await manifests.apply(api, [*installed, *classes, *owned])
 
     async def _register(self) -> None:

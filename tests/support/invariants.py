@@ -242,6 +242,7 @@ def _lost_pods(cluster: mock_clusters.MockCluster) -> Iterator[str]:
 
 def faults(cluster: mock_clusters.MockCluster) -> Iterator[str]:
     """Yield what is wrong in a cluster that has settled."""
+    yield from used_twice(cluster)
     yield from _device_faults(cluster)
     yield from _lost_pods(cluster)
     written, live = records(cluster), set()
@@ -339,6 +340,16 @@ def _untrue(cluster: mock_clusters.MockCluster, gang: mock_clusters.Gang, record
         yield f"it lacks {truly} GPUs, however they lie"
     if reason in ("InsufficientGPUs", "GPUsTooScattered") and not rooms:
         yield "no node is open to it"
+
+
+def used_twice(cluster: mock_clusters.MockCluster) -> Iterator[str]:
+    """Yield the devices that several running pods have (S24). This holds at every moment, not only when settled."""
+    running = {pod["metadata"]["name"] for pod in cluster.pods() if pod["status"].get("phase") == "Running"}
+    users = defaultdict(list)
+    for name, held in given(cluster).items():
+        for device in held if name in running else ():
+            users[device].append(name)
+    return (f"{device} is used by {pods}" for device, pods in users.items() if len(pods) > 1)
 
 
 def _device_faults(cluster: mock_clusters.MockCluster) -> Iterator[str]:

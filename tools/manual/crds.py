@@ -56,7 +56,8 @@ def rows(kind: str, schema: dict[str, Any], parent: str = "") -> Iterator[tuple[
 def blocks() -> Iterator[str]:
     yield markdown.paragraph(INTRODUCTION)
     documents = (definitions.definition(kind.name, resource) for kind, resource in registry.RESOURCES.items())
-    for crd in (_template("scheduler/crd.yaml"), *documents, _template("gateway/approvals.yaml")):
+    others = map(_template, ("scheduler/device-fence.yaml", "gateway/approvals.yaml"))
+    for crd in (_template("scheduler/crd.yaml"), *documents, *others):
         names, [version] = crd["spec"]["names"], crd["spec"]["versions"]
         kind, schema = names["kind"], version["schema"]["openAPIV3Schema"]
         yield f"## {kind}"

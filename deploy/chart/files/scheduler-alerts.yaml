@@ -162,7 +162,7 @@ groups:
           summary: A gang holds devices that another claim also holds
           description: >-
             Another scheduler is allocating the same devices as Muster. The DeviceConflict Events name the claims.
-            Delete one of the pods, and turn on the chart value ownership or apply deploy/scheduler/ownership.yaml.
+            If the conflict remains, delete one of the pods. Check that the admission policy muster-device-fence exists.
 
       - alert: MusterFencedWrites
         expr: increase(muster_fenced_writes_total[10m]) > 0

@@ -6,6 +6,7 @@ from dataclasses import replace
 from scheduler.controller.lifecycle import gang_phases, node_shortages, transitions
 from scheduler.controller.lifecycle.actions import (
     Decide,
+    Do,
     EvictGang,
     EvictPods,
     EvictUntracked,
@@ -14,6 +15,7 @@ from scheduler.controller.lifecycle.actions import (
     RemoveLost,
     Requeue,
     Step,
+    Task,
     UnindexPlan,
 )
 from scheduler.controller.lifecycle.context import Context
@@ -178,6 +180,8 @@ def _apply(ctx: Context, gang: TrackedGang, effect: effects.Effect, now: float) 
             gang.waits()
             yield Report(gang, Topic.RESERVATION_EXPIRED)
         case effects.Conflict(_, detail):
+            if ctx.leads and any(map(ctx.cache.claim_index.has_double_allocation, gang.pods)):
+                yield Do(Task.ABANDON_PLAN, gang)
             yield from transitions.drop_plan(ctx, gang)
             yield Report(gang, Topic.DEVICE_CONFLICT, detail=detail)
 

@@ -19,7 +19,7 @@ REMEDY = (
     "docs/reference/gpu-nodes.md says what protects devices on servers without device taints"
 )
 
-CURE = "delete one of the pods; the driver serves only the claim that was prepared first"
+CURE = "Muster gives way if its own pod has not started and can be recreated; otherwise, delete one of the pods"
 
 
 def started_without_muster(living: Sequence[Pod]) -> str:

@@ -13,6 +13,8 @@ The owners of state in this package:
 
 - `StartBurst`: starts under way, for which Events and statuses wait. Changed by the executor. Lifetime: until at most 1
   s after the plan is written.
+- `DeviceFence`: devices that other schedulers may not allocate. Changed by starts, and its own sweep. Lifetime: until
+  no pod is pending that was when they were allocated, and at most 11 minutes.
 - `GangReports`: changed messages, deferred Events. Changed by reports. Lifetime: for one turn; an Event for 60 s.
 - `PlacementWriter`: what each GangPlacement shows. Changed by its writes, and recovery. Lifetime: until the gang ends,
   or the next sweep.

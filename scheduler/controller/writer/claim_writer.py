@@ -7,7 +7,7 @@ nothing left to write.
 
 import contextlib
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, replace
 
 from scheduler.common import faultpoint
@@ -20,6 +20,9 @@ from scheduler.inputs.workloads import plans
 
 type Uuids = Callable[[plans.PlannedClaim], str]
 """Returns the value of `names.PLANNED_GPUS` for a claim, "" for none."""
+
+type CheckFree = Callable[[str, plans.PlannedClaim, str], Awaitable[None]]
+"""Raises `Refused` if other claims have a claim's devices. It gets the claim's namespace, plan and resourceVersion."""
 
 
 def no_uuids(_: plans.PlannedClaim) -> str:
@@ -43,6 +46,7 @@ class ClaimWriter:
     device_class: Callable[[str], JsonDict | None]
     conditions: allocation_status.Conditions = allocation_status.unconditional
     uuids: Uuids = no_uuids
+    check_free: CheckFree | None = None
 
     async def allocate_all(self, whole: plans.Plan, planned: Iterable[plans.PlannedPod]) -> None:
         """Allocate all claims of the `planned` pods of the plan `whole`.
@@ -121,13 +125,15 @@ class ClaimWriter:
         Raises
         ------
         Refused
-            It has other devices already.
+            It has other devices already, or another claim has its devices.
         """
         status = item.setdefault("status", {})
         if status.get("allocation"):
             if allocation_status.given(item) != claim.rows:
                 raise fenced_client.Refused(f"claim {_key(path)} is allocated to other devices already; delete its pod")
             return
+        if self.check_free:
+            await self.check_free(item["metadata"]["namespace"], claim, item["metadata"]["resourceVersion"])
         status["allocation"] = allocation_status.body(
             item, pod.node, claim, self.device_class, timestamps.timestamp(), self.conditions
         )

@@ -15,7 +15,8 @@ from scheduler.controller.lifecycle import overdue_pods
 from scheduler.controller.lifecycle.views.planning import occupied_devices, plugin_capacity
 from scheduler.controller.lifecycle.views.planning.occupied_devices import Holder
 from scheduler.controller.messages import audiences, plugin_messages
-from scheduler.inputs.cluster import caches
+from scheduler.controller.writer import device_fence
+from scheduler.inputs.cluster import caches, ownership
 from scheduler.inputs.node_rules import inter_pod_affinity
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import identities, operators, plans
@@ -140,6 +141,8 @@ async def wait_until_devices_are_free(
     ------
     TimeoutError
         The message names the blocking pods, or the claims if they have no pods.
+    Taken
+        A pod of another scheduler has got one of the devices, so that waiting is pointless.
     """
     loop = asyncio.get_running_loop()
     end = loop.time() + (TERMINATION_WAIT_S if timeout_s is None else timeout_s)
@@ -147,6 +150,7 @@ async def wait_until_devices_are_free(
     # Recompute the full list only after every holder in it has changed.
     while blockers := occupied_devices.holders(cache, plan) or _find_blocking_victims(cache, plan):
         while blockers := _remaining_blockers(cache, plan, blockers):
+            _raise_if_taken(cache, blockers)
             over = loop.time() >= end
             if over and (timeout_s is not None or not _is_any_blocker_terminating_in_time(cache, blockers)):
                 raise _build_timeout_error(cache, plan, blockers, is_final=timeout_s is None)
@@ -154,6 +158,16 @@ async def wait_until_devices_are_free(
                 report_at = loop.time() + LATE_POLL_S
                 await late(occupied_devices.users(cache, blockers))
             await asyncio.sleep(LATE_POLL_S if over else POLL_S)
+
+
+def _raise_if_taken(cache: caches.ClusterCache, blockers: list[Holder]) -> None:
+    for holder in (holder for holder in blockers if holder.claim is not None):
+        for pod in occupied_devices.users(cache, [holder]):
+            is_foreign = not (
+                pod.ungated or pod.uid in cache.plans.planned or ownership.has_opted_in_to_muster(pod, cache)
+            )
+            if is_foreign and not (pod.finished or cache.plans.is_leaving(pod)):
+                raise device_fence.Taken(holder.node)
 
 
 async def await_evicted_pods_of_job(cache: caches.ClusterCache, plan: plans.Plan) -> None:

@@ -330,8 +330,8 @@ class Reason(enum.Enum):
     """A device that cannot be shared is allocated to two claims, usually because another scheduler also allocates it.
 
     Object: ResourceClaims, their pods, or the workload
-    Remedy: Delete one of the pods. To prevent it, let only Muster allocate these devices: see the chart value
-        `ownership`.
+    Remedy: If Muster does not replace its own pod, delete one of the pods. Check that the ValidatingAdmissionPolicy
+        `muster-device-fence` exists.
     """
 
     NODE_UNHEALTHY = ("NodeUnhealthy", "Warning", "Verifying")

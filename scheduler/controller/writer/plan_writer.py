@@ -21,6 +21,7 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.controller.writer import (
     allocation_status,
     claim_writer,
+    device_fence,
     dry_runs,
     fenced_client,
     gang_placement,
@@ -79,6 +80,8 @@ class PlanWriter:
         Return a gang's queue time, expected run time and pod counts, for its GangPlacement.
     cache, binds_labels
         For the `pod_binder.PodBinder`. Without a cache, no pod is bound.
+    is_cache_running : bool
+        Whether the cache follows the API server, and so shows which devices other schedulers take.
     """
 
     api: client.Client
@@ -97,6 +100,8 @@ class PlanWriter:
     counts: Callable[[str], gang_placement.PodCounts | None] = field(default=lambda _: None, kw_only=True)
     cache: caches.ClusterCache | None = field(default=None, kw_only=True)
     binds_labels: bool = field(default=True, kw_only=True)
+    is_cache_running: bool = field(default=True, kw_only=True)
+    fence: device_fence.DeviceFence = field(init=False)
     binder: pod_binder.PodBinder = field(init=False)
     fenced: fenced_client.FencedClient = field(init=False)
     claims: claim_writer.ClaimWriter = field(init=False)
@@ -107,9 +112,15 @@ class PlanWriter:
         self.fenced = fenced_client.FencedClient(
             self.api, self.term, self.is_leader, on_fenced=self.observer.fenced, is_latest_term=self.is_latest_term
         )
-        self.claims = claim_writer.ClaimWriter(self.fenced, self.device_class, self.conditions, self.uuids)
+        cache = self.cache or caches.ClusterCache(self.api)
+        self.fence = device_fence.DeviceFence(
+            self.fenced, cache if self.is_cache_running else caches.ClusterCache(self.api)
+        )
+        self.claims = claim_writer.ClaimWriter(
+            self.fenced, self.device_class, self.conditions, self.uuids, self.fence.check_free
+        )
         self.pods = pod_writer.PodWriter(self.fenced, self.seen)
-        self.binder = pod_binder.PodBinder(self.fenced, self.cache or caches.ClusterCache(self.api), self.binds_labels)
+        self.binder = pod_binder.PodBinder(self.fenced, cache, self.binds_labels)
         self.records = placement_writer.PlacementWriter(
             self.fenced, self.observer.trace, queued_s=self.queued_s, lasts_s=self.lasts_s, counts=self.counts
         )
@@ -137,6 +148,7 @@ class PlanWriter:
                 item = await self.records.write(gang, new)
             with self.observer.stage(new.identity.key, "claims"):
                 item = await self._allocate_claims_and_set_phase(item, new, fresh)
+                await self.fence.check_alone(new.identity.namespace, fresh)
             if obstacle := self.obstacle(new):
                 raise StartFailed(obstacle)
             self.binder.raise_unless_pods_fit(fresh)
@@ -174,6 +186,7 @@ class PlanWriter:
             if claim is not None:
                 with self.observer.stage(plan.identity.key, "claims"):
                     await self.claims.allocate_lone(space, pod, claim)
+                    await self.fence.check_alone(space, plan.pods)
             self.binder.raise_unless_pods_fit(plan.pods)
         except fenced_client.Fenced as error:
             raise StartFailed(fenced_client.describe_error(error), plan) from error
@@ -201,6 +214,7 @@ class PlanWriter:
             raise StartFailed(str(error), await self._finish_without_unbindable_pods(plan, pending, error)) from error
         try:
             await self.claims.allocate_all(plan, pending)
+            await self.fence.check_alone(plan.identity.namespace, pending)
         except fenced_client.Fenced as error:
             raise StartFailed(fenced_client.describe_error(error), plan) from error
         except WRITE_ERRORS as error:

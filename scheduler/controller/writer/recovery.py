@@ -21,10 +21,11 @@ import structlog
 from scheduler.common import faultpoint
 from scheduler.common.apiserver import errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
+from scheduler.controller.messages import audiences, wording
 from scheduler.controller.writer import fenced_client, gang_placement, plan_writer, pod_writer
 from scheduler.core.model import names
 from scheduler.core.model.claims import Allocation
-from scheduler.inputs.cluster import informer_store
+from scheduler.inputs.cluster import double_allocation, fleet, informer_store
 from scheduler.inputs.objects import claims, pods, resource_slices
 from scheduler.inputs.workloads import identities, plans
 
@@ -184,13 +185,15 @@ class ClusterObjects:
         )
 
     def find_conflicting_claims(self, plan: plans.Plan) -> list[str]:
-        """Return the keys of other claims that hold devices of the plan. Devices that the plan only shares are ignored."""
-        own = {claim.uid for pod in plan.pods for claim in pod.claims}
-        wanted = {
-            _device_key(row) for pod in plan.pods for claim in pod.claims for row in claim.rows if not row.share_id
-        }
+        """Return the keys of other claims that leave no room for the plan on its devices.
+
+        The nodes are not known yet, so partitions that merely overlap are not found.
+        """
+        own = {claim.uid: claim.as_allocated() for pod in plan.pods for claim in pod.claims}
+        wanted = {_device_key(row) for claim in own.values() for row in claim.rows or ()}
         others = (claim for uid, claim in self.read_claims.items() if uid not in own)
-        return sorted(claim.key for claim in others if any(_device_key(row) in wanted for row in claim.rows or ()))
+        near = (claim for claim in others if any(_device_key(row) in wanted for row in claim.rows or ()))
+        return double_allocation.rivals_of(list(own.values()), near, fleet.Fleet())
 
     def find_device_class(self, name: str) -> JsonDict | None:
         return next((item for item in self.classes if item["metadata"]["name"] == name), None)
@@ -206,6 +209,7 @@ def _try_parse_claim(item: JsonDict) -> claims.Claim | None:
 
 async def recover_unfinished_plans(writer: plan_writer.PlanWriter) -> int:
     """Finish or undo every gang start that a previous leader left half-written, and return how many there were."""
+    was_unfenced = await writer.fence.inherit()
     recorded = [(item, gang_placement.read_plan(item)) for item in await _list_gang_placements(writer.fenced)]
     writer.records.inherit([item for item, _ in recorded])
     writer.records.note_statuses(item for item, plan in recorded if plan is None)
@@ -229,11 +233,12 @@ async def recover_unfinished_plans(writer: plan_writer.PlanWriter) -> int:
         device_class=there.find_device_class,
         conditions=lambda row: published.get(_device_key(row), {}),
         seen=pod_writer.nothing,
+        is_cache_running=False,
     )
     for known in unfinished:
         await _fence_plan_objects(writer.fenced, known)
     for known in unfinished:
-        await _finish_or_roll_back_plan(writer, known, there, published)
+        await _finish_or_roll_back_plan(writer, known, there, published, was_unfenced)
     for item, known in planned:
         if known.needs_no_recovery and known.pods and not _is_running_without_message(item):
             await writer.set_phase_running(item)
@@ -335,12 +340,14 @@ async def _finish_or_roll_back_plan(
     recorded_plan: RecordedPlan,
     cluster_objects: ClusterObjects,
     published: PublishedDevices,
+    was_unfenced: bool,
 ) -> None:
     """Complete an unfinished plan if it is intact or a pod is already ungated, and otherwise roll it back.
 
     A plan whose devices have vanished is not intact, because its pods would be ungated for nodes where they can't
     start. If the writes fail, the plan stays in its GangPlacement. Its allocated claims keep their devices, but the
     other devices may be reassigned, which the next leader detects (`ClusterObjects.find_conflicting_claims`).
+    `was_unfenced` means that the device fence has expired, so that others may have partitions which overlap the plan's.
     """
     key = recorded_plan.plan.identity.key
     taken, lost = (
@@ -348,6 +355,7 @@ async def _finish_or_roll_back_plan(
         recorded_plan.nodes_missing_planned_devices(published),
     )
     unreserved = any(pod.plugin_devices for pod in recorded_plan.pods.values())
+    unreserved = unreserved or (was_unfenced and bool(recorded_plan.unallocated_claims))
     try:
         if (
             recorded_plan.has_ungated_pod or (recorded_plan.has_all_pods_and_claims and not (lost or unreserved))
@@ -364,11 +372,12 @@ async def _finish_or_roll_back_plan(
             else "its pods have ended, or are being deleted"
         )
         if taken:
-            why = f"its devices are now allocated to claim {taken[0]}"
+            claim = audiences.Audience(recorded_plan.plan.identity.namespace).object("ResourceClaim", taken[0])
+            why = f"its devices are now allocated to {wording.called('claim', claim)}"
         elif lost:
             why = f"node {lost[0]} does not publish its devices any more"
         elif unreserved and recorded_plan.has_all_pods_and_claims:
-            why = "its device plugin devices were not reserved while there was no leader"
+            why = "its devices were not reserved while there was no leader"
         await writer.roll_back_plan(
             recorded_plan.plan, [pod for pod in recorded_plan.plan.pods if not recorded_plan.is_pod_bound(pod)], why
         )

@@ -122,8 +122,8 @@ Remedy: Delete the pod that the message names, or set `muster.dev/replace-unheal
 DEVICE_CONFLICT = "DeviceConflict"
 """Another claim holds a device that a pod of this gang also has.
 
-Remedy: Delete one of the two pods. To prevent it, let only Muster allocate these devices: see the chart value
-    `ownership`.
+Remedy: If Muster does not replace its own pod, delete one of the two pods. Check that the ValidatingAdmissionPolicy
+    `muster-device-fence` exists.
 """
 
 DEVICES_NOT_PUBLISHED = "DevicesNotPublished"

@@ -281,6 +281,20 @@ class Eviction(Enum):
     Remedy: Correct the error in the pod's Event `FailedPrepareDynamicResources`.
     """
 
+    DEVICE_TAKEN = (
+        "DeviceTaken",
+        EvictionRule(
+            "another scheduler has allocated one of its devices too",
+            pod_condition="another scheduler has allocated this pod's device too; its replacement gets other devices",
+            in_metric=False,
+        ),
+    )
+    """Another scheduler allocated a device of a pod that Muster had ungated, but that had not started yet. Muster gives
+    way, and the replacement gets other devices. A Job does not count this as a failure.
+
+    Remedy: None is needed. If it happens often, check that the ValidatingAdmissionPolicy `muster-device-fence` exists.
+    """
+
     STRANDED = (
         "MemberStranded",
         EvictionRule(

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from scheduler.core.model import node_constraints
 from scheduler.core.model.resource_slices import vendors
 from scheduler.inputs.claims import claim_drivers, selector_costs
-from scheduler.inputs.cluster import fleet, informer_store, pending_changes
-from scheduler.inputs.objects import claims
+from scheduler.inputs.cluster import double_allocation, fleet, informer_store, pending_changes
+from scheduler.inputs.objects import claims, pods
 
 
 @dataclass(slots=True, eq=False)
@@ -25,6 +25,8 @@ class ClaimIndex:
         Claims that have node-local devices of third-party drivers.
     device_kinds : Counter of tuple of DeviceKind
         The kinds of devices that each claim or claim template requests. Its selectors share one budget.
+    double_allocations : dict of pool to conflicts
+        What the control loop's `Verifier` has last found.
     """
 
     live: fleet.Fleet
@@ -33,6 +35,7 @@ class ClaimIndex:
     standalone: dict[informer_store.Key, claims.Claim] = field(default_factory=dict)
     foreign_claims: dict[informer_store.Key, claims.Claim] = field(default_factory=dict)
     device_kinds: Counter[tuple[claim_drivers.DeviceKind, ...]] = field(default_factory=Counter)
+    double_allocations: dict[str, tuple[double_allocation.Conflict, ...]] = field(default_factory=dict)
 
     def change(self, change: informer_store.Change) -> None:
         """Update the indexes of allocated claims, and track the node labels that the allocation's node selector uses."""
@@ -85,6 +88,12 @@ class ClaimIndex:
         for claim in self.on_pool.get(node, {}).values():
             own = (row for row in claim.rows or () if row.pool == node and row.driver in drivers)
             yield from ((claim.uid, row.device) for row in own)
+
+    def has_double_allocation(self, pod: pods.Pod) -> bool:
+        """Return whether a claim of another pod has a device that a claim of this pod has too."""
+        own = {f"{pod.namespace}/{ref.claim}" for ref in pod.claims}
+        conflicts = (conflict for of_pool in self.double_allocations.values() for conflict in of_pool)
+        return any(not own.isdisjoint(each.claims) and not own.issuperset(each.claims) for each in conflicts)
 
     def is_silent(self, node: str) -> bool:
         """Return whether a node has allocated devices but has published none since this scheduler started."""

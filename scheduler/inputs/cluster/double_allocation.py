@@ -61,11 +61,18 @@ def conflicts(claims: Iterable[claims.Claim], live: fleet.Fleet) -> list[Conflic
     return sorted([*clashes, *_of_gpus(by_device, live)])
 
 
+def rivals_of(own: Sequence[claims.Claim], others: Iterable[claims.Claim], live: fleet.Fleet) -> list[str]:
+    """Return the sorted keys of those of the `others` that are in a conflict with one of the claims `own`."""
+    keys = {claim.key for claim in own}
+    involved = (each.claims for each in conflicts([*own, *others], live) if not keys.isdisjoint(each.claims))
+    return sorted({key for some in involved for key in some} - keys)
+
+
 def _of_device(place: Place, uses: Sequence[_Use], live: fleet.Fleet) -> Iterator[Conflict]:
     """Yield the conflicts on one device: a violated exclusive allocation, duplicate share IDs or exceeded capacity."""
     alone = [use for use in uses if not use.row.share_id]
     if alone and len(uses) > 1:
-        yield _conflict(place, uses, f"{len(uses)} allocations of a device that {alone[0].claim} holds exclusively")
+        yield _conflict(place, uses, f"{len(uses)} allocations of a device that one claim holds exclusively")
     ids = [use.row.share_id for use in uses if use.row.share_id]
     if len(set(ids)) < len(ids):
         yield _conflict(place, uses, "two allocations have the same share ID")

@@ -109,12 +109,3 @@ def adopts(candidates: Candidates, unschedulable: bool) -> bool:
     `unschedulable`.
     """
     return candidates.only_owned or (bool(candidates.owned) and unschedulable)
-
-
-def yields(driver: str) -> bool:
-    """Return whether Muster avoids a driver's devices that no taint reserves for it while another scheduler's pod wants them.
-
-    Both allocators would race for the next free device. Devices of Muster's driver count as owned even without the
-    taint.
-    """
-    return driver != claims.DRIVER

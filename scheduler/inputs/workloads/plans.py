@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field, replace
 
 from scheduler.core.model import claims
+from scheduler.inputs.objects.claims import Claim, Spec
 from scheduler.inputs.workloads import observed_gangs
 
 
@@ -13,6 +14,10 @@ class PlannedClaim:
     name: str
     uid: str
     rows: tuple[claims.Allocation, ...]
+
+    def as_allocated(self) -> Claim:
+        """Return a claim that has the planned devices. Its key is that of no real claim."""
+        return Claim("", self.uid, self.uid, "", Spec(), rows=self.rows)
 
 
 @dataclass(frozen=True, slots=True)

@@ -34,7 +34,13 @@ WEBHOOKS = {
 }
 """A description of each webhook. All have the failure policy Ignore."""
 
-DEFINITIONS = sorted([f"{names.PLURAL}.{names.GROUP}", *(each.name for each in registry.RESOURCES.values())])
+DEFINITIONS = sorted(
+    [
+        f"{names.PLURAL}.{names.GROUP}",
+        f"devicefences.{names.GROUP}",
+        *(each.name for each in registry.RESOURCES.values()),
+    ]
+)
 """The CRDs. They stay when the chart is uninstalled."""
 
 NEVER_GATED = "kube-system"
@@ -52,6 +58,7 @@ def cluster_objects(version: str, driver: bool, taint_rules: bool, kueue: bool) 
         "muster-observer",
         "muster-reader",
         "muster-scheduler",
+        "muster-scheduler-device-fence",
         "muster-scheduler-extended-resources",
         "muster-scheduler-suspension",
     ]
@@ -59,7 +66,7 @@ def cluster_objects(version: str, driver: bool, taint_rules: bool, kueue: bool) 
     of_driver = ["muster-dra-driver"] if driver else []
     roles += of_driver
     owned = [names.OWNED_POLICY] if driver and taint_rules else []
-    validations = sorted([*of_driver, *owned, "muster-suspension"])
+    validations = sorted([*of_driver, *owned, "muster-device-fence", "muster-suspension"])
     gate = ["muster-placement"] if tuple(map(int, re.findall(r"\d+", version))) >= (1, 36) else []
     mutations = [admission_names.ADMIN_ACCESS] if owned else []
     mutations += [admission_names.DRIVER_UPGRADES, *gate] if driver and gate else gate

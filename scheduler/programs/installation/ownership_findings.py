@@ -86,7 +86,7 @@ def other_devices(
         if planned and managed:
             race = (
                 f"Muster allocates them for {findings.some(managed)} and kube-scheduler for other namespaces, so "
-                "gangs wait while pods of those namespaces are pending, and in rare cases a GPU is allocated twice"
+                "pods of those namespaces can take GPUs ahead of the gangs in Muster's queue"
             )
             remedy = "label every namespace that uses them as managed"
             remedy += ", or hand their nodes over with the chart value ownedNodes" if rules.version else ""

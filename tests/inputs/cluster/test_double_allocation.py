@@ -31,7 +31,7 @@ CASES: list[tuple[list[claims.Claim], list[tuple[str, tuple[str, ...], str]]]] =
     ([held("a", ("nic-0", "", 0)), held("b", ("nic-1", "", 0)), claims.Claim("ml", "c", "c", "1", claims.Spec())], []),
     (
         [held("b", ("nic-0", "", 0)), held("a", ("nic-0", "", 0))],
-        [("gpu.muster.dev/a/nic-0", ("ml/a", "ml/b"), "2 allocations of a device that ml/b holds exclusively")],
+        [("gpu.muster.dev/a/nic-0", ("ml/a", "ml/b"), "2 allocations of a device that one claim holds exclusively")],
     ),
     ([held("a", ("gpu-1", "x", 400), ("gpu-1", "y", 100)), held("b", ("gpu-1", "z", 500))], []),
     (
@@ -48,7 +48,7 @@ CASES: list[tuple[list[claims.Claim], list[tuple[str, tuple[str, ...], str]]]] =
     ),
     (
         [held("a", ("gpu-1", "x", 500)), held("b", ("gpu-1", "", 0))],
-        [("gpu.muster.dev/a/gpu-1", ("ml/a", "ml/b"), "2 allocations of a device that ml/b holds exclusively")],
+        [("gpu.muster.dev/a/gpu-1", ("ml/a", "ml/b"), "2 allocations of a device that one claim holds exclusively")],
     ),
     (
         [held("a", ("gpu-0-mig-3g40gb-9-0", "", 0)), held("b", ("gpu-0-mig-1g10gb-19-3", "", 0))],
@@ -61,7 +61,7 @@ CASES: list[tuple[list[claims.Claim], list[tuple[str, tuple[str, ...], str]]]] =
     ),
     (
         [held("a", ("gone", "", 0), pool="far"), held("b", ("gone", "", 0), pool="far")],
-        [("gpu.muster.dev/far/gone", ("ml/a", "ml/b"), "2 allocations of a device that ml/a holds exclusively")],
+        [("gpu.muster.dev/far/gone", ("ml/a", "ml/b"), "2 allocations of a device that one claim holds exclusively")],
     ),
 ]
 

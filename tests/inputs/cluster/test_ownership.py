@@ -4,6 +4,7 @@ The embedded API server allocates nothing itself, so every allocation here is Mu
 that has found no node.
 """
 
+import asyncio
 import copy
 import json
 from collections.abc import AsyncIterator
@@ -12,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver import client, paths
+from scheduler.controller.writer import device_fence
 from scheduler.core.model import names
 from scheduler.endpoints.webhook import admission
 from scheduler.inputs.cluster import webhook_lookup
@@ -116,19 +118,20 @@ async def test_a_managed_namespace_is_planned_on_untainted_devices(home):
 
 
 @pytest.mark.parametrize("by_limit", [False, True])
-async def test_a_managed_pod_keeps_off_untainted_devices_while_kube_scheduler_has_a_pod_for_them(home, by_limit):
+async def test_a_managed_pod_lets_kube_scheduler_try_its_earlier_pod_first_but_does_not_wait_for_ever(home, by_limit):
     bystander = bare("bystander", gated=False, **{"nvidia.com/gpu": "1"}) if by_limit else theirs("bystander")
+    bystander["spec"]["schedulerName"] = "played-by-the-test"
     await home.create(bystander, live.pod("ours", claim="nvidia"))
-    [text] = await home.until(lambda: event_counts(home, "ours"))
-    assert "pods of unmanaged namespaces wait for" in text and "ownedNodes" in text and not await home.claims()
-    await home.api.delete(paths.of("v1", "pods", "default", "bystander"), grace_s=0)
+    await asyncio.sleep(device_fence.TURN_S / 2)
+    assert not await home.claims()
     await home.bound("ours")
 
 
-@pytest.mark.parametrize("theirs_only", ["nv-0", "nv-1"])
-async def test_it_takes_a_node_that_no_such_pod_selects(home, theirs_only):
-    await home.create(selecting(theirs("bystander"), theirs_only), live.pod("ours", claim="nvidia"))
-    assert {(await home.bound("ours"))["ours"], theirs_only} == {"nv-0", "nv-1"}
+async def test_it_gives_no_turn_to_a_pod_that_selects_another_node(home):
+    ours = selecting(live.pod("ours", claim="nvidia"), "nv-1")
+    await home.create(selecting(theirs("bystander"), "nv-0"), ours)
+    await asyncio.sleep(device_fence.TURN_S / 2)
+    assert "ours" in await home.claims()
 
 
 async def test_the_nodes_that_a_pod_selects_decide_who_allocates_for_it(home):

@@ -137,7 +137,7 @@ async def test_nvidias_devices_are_told_node_by_node_and_a_race_is_a_warning(api
     assert "on a have the taint" in owned.observation and "on b are not tainted" in left.observation
     await clusters_in_use.namespace(api, "ml", {names.MANAGED: "true"})
     _, race = await said(api, "ownership")
-    assert race.verdict == "warn" and "twice" in race.observation and "ownedNodes" in race.remedy
+    assert race.verdict == "warn" and "ahead of the gangs" in race.observation and "ownedNodes" in race.remedy
 
 
 async def test_other_schedulers_are_found_by_their_pods_with_claims(api):

@@ -4,6 +4,7 @@ Nothing here decides. Each method returns at once, and the control loop collects
 """
 
 import asyncio
+import contextlib
 import functools
 import math
 from collections import Counter
@@ -39,7 +40,7 @@ from scheduler.controller.writer import (
 )
 from scheduler.controller.writer.pod_reports import PodReports
 from scheduler.core.model import names, node_constraints
-from scheduler.inputs.cluster import caches, plan_indexes
+from scheduler.inputs.cluster import caches, plan_indexes, rival_pods
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import identities, plans
 
@@ -420,19 +421,25 @@ class Executor:
         problem, ungate_refused, avoid = "", False, frozenset[str]()
         report = functools.partial(self.reports.report_occupied, gang, grows=before is not None)
         ran = {pod.uid for pod in before.pods} if before else set()
+        fresh = [pod for pod in new.pods if pod.uid not in ran]
         stands: plans.Plan | None = None
         try:
-            with self.observer.stage(gang.key, "write"):
+            async with contextlib.AsyncExitStack() as stack:
+                stack.enter_context(self.observer.stage(gang.key, "write"))
                 with self.observer.stage(gang.key, "free"):
                     if before is None:
                         await devices_free.await_evicted_pods_of_job(self.cache, new)
+                    # A gang gives way once. Otherwise later pods could take its devices during every turn.
+                    if not gang.failures and (rivals := rival_pods.ahead_of(self.cache, new)):
+                        await self._free(gang, new, before, overdue)
+                        await self.writer.fence.give_turn(rivals, new)
+                        await self._free(gang, new, before, overdue)
+                    await stack.enter_async_context(self.writer.fence.around(new.identity.namespace, fresh))
                     await self._free(gang, new, before, overdue)
                     if before is None and gang.dry_run != tracked_gangs.DryRun(""):
                         await self.writer.dry_run_start(new.identity, new.pods)
                     await devices_free.await_and_reserve_plugin_devices(self.cache, new)
-                    await self.writer.binder.provision_volumes_and_await_fit(
-                        [pod for pod in new.pods if pod.uid not in ran], report
-                    )
+                    await self.writer.binder.provision_volumes_and_await_fit(fresh, report)
                 self.unbegun.pop(asyncio.current_task(), None)
                 with self.writer.records.burst.starting():
                     await self._start(gang, new, before)
@@ -508,7 +515,8 @@ class Executor:
         rest: plans.Plan | None = stands
         try:
             with self.observer.stage(key, "write"):
-                await self.writer.finish_partial_plan(stands, pending)
+                async with self.writer.fence.around(stands.identity.namespace, pending):
+                    await self.writer.finish_partial_plan(stands, pending)
         except plan_writer.StartFailed as error:
             problem, ungate_refused = str(error), error.ungate_refused
             rest = error.plan_in_effect

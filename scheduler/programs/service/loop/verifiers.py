@@ -1,7 +1,7 @@
 """Detects doubly allocated devices, and devices of Muster's driver that other allocators could take.
 
 Like `double_allocation`, it reads only allocated claims, so that it can't repeat a mistake in the plans. The claims and
-pods in a conflict get a warning, and the device is excluded from placement until the conflict ends.
+pods in a conflict get a warning, their gangs are reconciled, and the device is excluded from placement until it ends.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -16,7 +16,7 @@ from scheduler.core.model import devices
 from scheduler.core.model.claims import DRIVER, Partition, possible_mig_partitions
 from scheduler.core.snapshot import snapshots
 from scheduler.inputs.cluster import caches, double_allocation, foreign_usage
-from scheduler.inputs.objects import claims
+from scheduler.inputs.objects import claims, pods
 
 type RecordEvent = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
 
@@ -43,8 +43,6 @@ class Verifier:
 
     Attributes
     ----------
-    standing : dict of pool to conflicts
-        The current double allocations.
     conflicts : int
         The number of distinct conflicts since startup.
     unowned : dict of node to devices
@@ -54,9 +52,16 @@ class Verifier:
     cache: caches.ClusterCache
     record: RecordEvent = silent
     owned: bool = True
-    standing: dict[str, tuple[double_allocation.Conflict, ...]] = field(default_factory=dict)
     conflicts: int = 0
     unowned: dict[str, tuple[str, ...]] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self.standing.clear()  # A standby has found them without reporting them.
+
+    @property
+    def standing(self) -> dict[str, tuple[double_allocation.Conflict, ...]]:
+        """The current double allocations, by pool."""
+        return self.cache.claim_index.double_allocations
 
     def devices(self, foreign: foreign_usage.ForeignUsage) -> Iterator[events.Event]:
         """Check the changed pools for double allocations, and yield the events that exclude or readmit those devices."""
@@ -125,14 +130,16 @@ class Verifier:
                 text = event_messages.given_twice(conflict, claim.namespace)
                 self.record(kubernetes_events.Subject.claim(claim), kubernetes_events.Reason.DEVICE_CONFLICT, text)
                 for pod in self._users(claim):
-                    self.record(pod, kubernetes_events.Reason.DEVICE_CONFLICT, text)
+                    self.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.DEVICE_CONFLICT, text)
+                    if pod.ungated and (gang := self.cache.gang_of(pod)) is not None:
+                        self.cache.gangs.mark(gang.key)
 
-    def _users(self, claim: claims.Claim) -> Iterator[kubernetes_events.Subject]:
+    def _users(self, claim: claims.Claim) -> Iterator[pods.Pod]:
         """Yield the pods of a claim: its owner, or those that it is reserved for."""
         for key in self.cache.gangs.users(claim):
             pod = self.cache.pod(key)
             if pod is not None and not pod.is_finished_or_abandoned:
-                yield kubernetes_events.Subject.pod(pod)
+                yield pod
 
 
 def _within(claim: claims.Claim, pool: str) -> claims.Claim:

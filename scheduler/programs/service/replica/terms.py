@@ -298,6 +298,7 @@ class Term:
             accountant = accountants.Accountant(hasty, space, loop)
             jobs |= {
                 "kueue": check.run,
+                "device fence": writer.fence.keep,
                 "suspended jobs": lambda: job_suspender.keep_resuming_suspended_jobs(hasty, cache),
                 "delayed replacements": lambda: replacement_delays.end_all(hasty, cache),
                 "document statuses": lambda: statuses.keep(hasty, loop, self.documents),
