@@ -300,6 +300,18 @@ class PodRequest:
             return 0
         return self.gpus * self.gpu_milli
 
+    def resources_with_devices_of(self, granted: tuple[tuple[str, int], ...]) -> tuple[tuple[str, int], ...]:
+        """Return the pod's `resources`, and those of the `granted` ones that stand for the devices that it has got.
+
+        A device stays the pod's even if it is no longer a candidate, for example because it has been tainted since.
+        """
+        if granted == self.resources:
+            return granted
+        candidates = (each for rules in self.device_rules for asked in rules.requests for each in asked.candidates)
+        names = {name for candidate in candidates for name, _ in candidate.takes}
+        chosen = (each for each in granted if each[0] in names or each[0].startswith(ONE_DEVICE))
+        return tuple(sorted((*self.resources, *chosen)))
+
     def map_node_constraints(
         self, change: Callable[[node_constraints.NodeConstraints], node_constraints.NodeConstraints]
     ) -> PodRequest:

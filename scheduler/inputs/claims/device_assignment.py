@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
-from functools import partial
+from functools import lru_cache, partial
 
 from scheduler.core.model import claims, device_rules, devices, nodes, quantities, reasons
 from scheduler.core.placement.feasibility import device_search, matchings
@@ -26,6 +26,9 @@ from scheduler.inputs.claims import (
 from scheduler.inputs.claims.other_drivers import named_devices
 from scheduler.inputs.claims.selectors import cel, cel_device
 from scheduler.inputs.objects import node_devices
+
+type Ranks = tuple[tuple[int, int], ...]
+"""For each candidate of a request, whom it is set aside for, and its place in the order of the pod's devices."""
 
 
 @dataclass(slots=True, eq=False)
@@ -271,26 +274,19 @@ def _match_by_rules(
 ) -> bool:
     """Decide which of a grant's devices serve each request of a pod with rules. Return False if they cannot."""
     rules, behind = translation.for_node(node.catalog.row_of(node.own), node.own)
-    problem, slots = device_search.prepare(rules), translation.slots
+    slots = translation.slots
     granted = Counter((device_rules.GPU, gpu) for gpu in [gpu for gpu, _ in grant.partitions] or grant.gpus)
     granted.update((device_rules.NIC, nic.index) for nic in node.own.topology.nics if grant.nic_mask >> nic.index & 1)
     granted.update({(name, -1): n for name, n in (grant.resources if isinstance(grant, snapshots.Grant) else ())})
     places = {name: place for place, name in enumerate((*deal.gpus, *deal.nics))}
 
-    def rank(chosen: device_search.Chosen) -> device_search.Key:
-        if not isinstance(name := behind[chosen.request][chosen.candidate], str):
-            return (0, chosen.candidate)
-        preference = device_division.preference_key(deal.owners, slots[chosen.request].served[0])
-        return preference(name), places.get(name, len(places))
+    def ranks_for(slot: constrained_devices.Slot, every: Sequence[constrained_devices.Device]) -> Ranks:
+        preference = device_division.preference_key(deal.owners, slot.served[0])
+        return tuple((preference(each), places.get(each, 0)) if isinstance(each, str) else (0, 0) for each in every)
 
-    def realise(
-        picks: Sequence[device_search.Pick], free: Mapping[device_search.Stock, int], _: object
-    ) -> tuple[device_search.Key, list[device_search.Chosen]]:
-        chosen = list(device_search.deal(problem, picks, free, rank))
-        return (sum(rank(each)[0] for each in chosen), *(rank(each)[1] for each in sorted(chosen))), chosen
-
-    chosen = device_search.Chooser(problem, dict(granted)).choose(rank, realise)
-    for request, candidate in sorted(chosen or (), key=rank):
+    ranks = tuple(map(ranks_for, slots, behind, strict=True))
+    chosen = _choose_by_ranks(device_search.prepare(rules), frozenset(granted.items()), ranks)
+    for request, candidate in chosen or ():
         device, served = behind[request][candidate], slots[request].served
         if not isinstance(device, str):
             deal.others.setdefault((served[0].claim, served[0].request), []).append(device)
@@ -304,6 +300,25 @@ def _match_by_rules(
         for need in served:
             deal.matched.setdefault((need.claim, need.request), []).append(device)
     return chosen is not None
+
+
+@lru_cache(maxsize=1024)
+def _choose_by_ranks(
+    problem: device_search.Problem, granted: frozenset[tuple[device_search.Stock, int]], ranks: tuple[Ranks, ...]
+) -> tuple[device_search.Chosen, ...] | None:
+    """Return the candidate for each device of each request, best first, or None if the `granted` stocks do not fit."""
+
+    def rank(chosen: device_search.Chosen) -> device_search.Key:
+        return *ranks[chosen.request][chosen.candidate], chosen.candidate
+
+    def realise(
+        picks: Sequence[device_search.Pick], free: Mapping[device_search.Stock, int], _: object
+    ) -> tuple[device_search.Key, list[device_search.Chosen]]:
+        chosen = list(device_search.deal(problem, picks, free, rank))
+        return (sum(rank(each)[0] for each in chosen), *(rank(each)[1] for each in sorted(chosen))), chosen
+
+    chosen = device_search.Chooser(problem, dict(granted)).choose(rank, realise)
+    return None if chosen is None else tuple(sorted(chosen, key=rank))
 
 
 def _cards(machine: nodes.NodeTopology, granted: Granted) -> dict[str, list[str]]:

@@ -13,7 +13,7 @@ from scheduler.core.gang.queries.demands import Demand
 from scheduler.core.gang.reservations import reserved_nodes
 from scheduler.core.gang.strategies import free_capacity, repairs
 from scheduler.core.gang.strategies.proposals import Proposal, Strategy
-from scheduler.core.model import gangs, reasons, requests
+from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import placements
 from scheduler.core.snapshot import snapshots
 
@@ -133,8 +133,7 @@ def _update_pod_resource_requests(state: machine_state.MachineState, event: even
     for old, (_, role, _) in zip(event.stays, event.gang.pods_in_rank_order(), strict=False):
         if 0 <= old < len(grants):
             asked, grant = role.request, grants[old]
-            chosen = (each for each in grant.resources if each[0].startswith(requests.ONE_DEVICE))
-            resources = tuple(sorted((*asked.resources, *chosen)))
+            resources = asked.resources_with_devices_of(grant.resources)
             grants[old] = replace(grant, cpu_milli=asked.cpu_milli, memory_mib=asked.memory_mib, resources=resources)
     changed = [rank for rank, grant in enumerate(before) if grant != grants[rank]]
     if not changed:
