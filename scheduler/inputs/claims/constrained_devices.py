@@ -20,11 +20,16 @@ from scheduler.inputs.objects import node_devices, node_selection
 MAX_DEVICES = 256
 """The most devices of a pod with rules. The search goes one call deeper for each."""
 
+MAX_CACHED = 256
+"""How many different sets of requests a catalog keeps the rules of."""
+
 IMPOSSIBLE = (device_rules.DeviceRequest(device_rules.OTHER, 1),)
 """The requests on a node that cannot serve the pod."""
 
 type Device = str | named_devices.NamedDevice
 """The name of a GPU or NIC, or another driver's device."""
+
+type OnNode = tuple[device_rules.DeviceRules, Sequence[Sequence[Device]]]
 
 type Values = tuple[frozenset[Hashable], ...]
 """A device's values for each constraint of a request."""
@@ -85,14 +90,11 @@ class Translation:
 
     def for_cluster(self) -> tuple[device_rules.DeviceRules, ...]:
         """Return the rules for all nodes. For each GPU model, those of the most nodes do not list their nodes."""
-        known: dict[Hashable, device_rules.DeviceRules] = {}
         by_model: dict[str, dict[device_rules.DeviceRules, list[str]]] = {}
         for row, machines in enumerate(self.catalog.machines):
             for own in machines:
-                if (key := self._key(row, own)) not in known:
-                    known[key], _ = self.for_node(row, own)
                 alike = by_model.setdefault(device_rules.model_of(own.topology), {})
-                alike.setdefault(known[key], []).append(own.topology.name)
+                alike.setdefault(self.for_node(row, own)[0], []).append(own.topology.name)
         every = []
         for model, alike in sorted(by_model.items()):
             usual, *others = sorted(alike, key=lambda rules: (-len(alike[rules]), rules))
@@ -100,8 +102,29 @@ class Translation:
             every += [replace(rules, nodes=tuple(sorted(alike[rules]))) for rules in others]
         return tuple(every) or (self._rules(IMPOSSIBLE),)
 
-    def for_node(self, row: int, own: node_devices.NodeDevices) -> tuple[device_rules.DeviceRules, list[list[Device]]]:
+    def for_node(self, row: int, own: node_devices.NodeDevices) -> OnNode:
         """Return the rules for a node of the catalog's device set `row`, and the device behind each candidate."""
+        if (key := self._key(row, own)) not in self._known:
+            self._known[key] = self._translate(row, own)
+        return self._known[key]
+
+    @cached_property
+    def _known(self) -> dict[Hashable, OnNode]:
+        """Return the catalog's cache for pods with these requests. Their claims may have other names."""
+        numbers = {claim: str(number) for number, claim in enumerate(dict.fromkeys(need.claim for need in self._needs))}
+        slots = (
+            (slot.count, *((replace(need, claim=numbers[need.claim]), self._covering(need)) for need in slot.served))
+            for slot in self.slots
+        )
+        if len(self.catalog.device_rules) >= MAX_CACHED:
+            self.catalog.device_rules.clear()
+        key = *slots, *((rule.attribute, rule.distinct) for rule in self.rules)
+        return self.catalog.device_rules.setdefault(key, {})
+
+    def _covering(self, need: needs.Need) -> tuple[int, ...]:
+        return tuple(n for n, rule in enumerate(self.rules) if rule.claim == need.claim and need in rule.concerned)
+
+    def _translate(self, row: int, own: node_devices.NodeDevices) -> OnNode:
         numbers: list[dict[Hashable, int]] = [{} for _ in self._constraints]
         asked, behind, results = [], [], Counter[str]()
         for position, slot in enumerate(self.slots):

@@ -4,9 +4,10 @@ The engine works with GPU models and MIG profiles instead of selectors. To trans
 it on every device of every `DeviceSet`, and caches the result.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
+from typing import Any
 
 from scheduler.core.model import claims, devices, node_constraints, requests
 from scheduler.core.model.nodes import NodeTopology
@@ -220,6 +221,8 @@ class Catalog:
         The counters that other drivers' devices share.
     pod_requests : dict
         The cache of `pod_requests`, keyed by the content of the claims.
+    device_rules : dict
+        The cache of `constrained_devices`.
     narrowed_by_labels : set of NodeConstraints
         The node selections for which `pod_requests` has dropped an alternative, so that node labels matter.
     plugin_slices : frozenset of str
@@ -244,6 +247,7 @@ class Catalog:
     layouts: Mapping[tuple[str, str, str], shared_counters.Layout] = field(default_factory=dict)
     plugin_slices: frozenset[str] = field(default=frozenset(), kw_only=True)
     pod_requests: dict[bytes, tuple[requests.PodRequest, ...]] = field(default_factory=dict, init=False)
+    device_rules: dict[Key, dict[Hashable, Any]] = field(default_factory=dict, init=False)
     narrowed_by_labels: set[node_constraints.NodeConstraints] = field(default_factory=set, init=False)
     too_costly: dict[bytes, bool] = field(default_factory=dict, kw_only=True)
     _link_tables: dict[Key, subsets.GpuSubsetTables] = field(default_factory=dict, init=False)
