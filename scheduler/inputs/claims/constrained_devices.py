@@ -188,6 +188,12 @@ class Translation:
         return [node_constraints.excluded_devices_by_node(need.closed) for need in self._needs]
 
     @cached_property
+    def _by_node(self) -> list[Mapping[str, frozenset[str]]]:
+        """Return the exclusions and matches that differ among the nodes of a device set."""
+        matches = (self.catalog.match(need.wanted).own for need in self._needs if not need.of_other)
+        return [each for each in (*self._closed, *matches) if each]
+
+    @cached_property
     def _identities(self) -> frozenset[str]:
         """Return the node-specific attributes that the constraints read."""
         return frozenset[str]().union(*(rule.identities for rule in self.rules))
@@ -196,7 +202,7 @@ class Translation:
         """Return a key that is equal for nodes with the same rules."""
         node = own.topology.name
         others = tuple(match.get(node) for match in self._matches.values())
-        key = row, others, *(closed.get(node) for closed in self._closed)
+        key = row, others, *(by_node.get(node) for by_node in self._by_node)
         if not self._identities:
             return key
         if others or any(need.derived for need in self._needs):

@@ -71,6 +71,16 @@ def test_partitions_have_the_rail_of_their_gpu():
     assert (grant.mask, grant.nic_mask) == (0b10, 0b10)
 
 
+def test_a_node_that_a_uuid_rules_out_does_not_rule_out_its_twin():
+    known = fleets.told(named("hgx-h100", "a"), named("hgx-h100", "b"))
+    pod = asks(spec(exactly("g", GPU, 2, f"{OURS}.uuid.startsWith('GPU-b')"), constraints=[match(NUMA)]), of=known)
+    topology = known.compile(fleets.MUSTER).topology
+    [grant] = engine.place(
+        snapshots.empty(topology), gangs.Gang("g", (gangs.Role("r", 1, pod),)), compiled(topology)
+    ).grants
+    assert topology.nodes[grant.node].name == "b"
+
+
 def test_a_constraint_that_holds_on_every_node_costs_nothing():
     pod = asks(spec(exactly("a", GPU, 2), constraints=[match(ISLAND)]), of=fleets.told(named("hgx-h100", "n")))
     assert pod == requests.PodRequest(2000, 4096, gpus=2)
