@@ -161,7 +161,10 @@ def device(driver: str, entry: Mapping[str, Any]) -> Device:
 def identified(device: Device, identities: Mapping[tuple[str, str], str]) -> Device:
     """Return a copy of the device with one node's actual values filled in for node-specific attributes, such as UUIDs."""
     attributes = {
-        domain: {name: identities[device.name, name] if value is IDENTITY else value for name, value in values.items()}
+        domain: {
+            name: identities.get((device.name, name), BROKEN) if value is IDENTITY else value
+            for name, value in values.items()
+        }
         for domain, values in device.attributes.items()
     }
     return replace(device, attributes=attributes)

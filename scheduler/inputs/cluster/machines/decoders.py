@@ -156,7 +156,8 @@ class Decoder:
         barring = (
             (device, taint) for device, taint in taints if device in machine.nic_drivers and own_taints.bars(taint)
         )
-        return replace(machine, taints=(*machine.taints, *barring))
+        own = {(nic, key): value for part in parts for nic, key, value in part.identities if nic in machine.nic_drivers}
+        return replace(machine, taints=(*machine.taints, *barring), identities={**machine.identities, **own})
 
     def _note_renamed(self, name: str, last: NodeDevices, current: NodeDevices) -> None:
         """Record the original GPU UUID of each allocated device whose name now refers to a different GPU."""
