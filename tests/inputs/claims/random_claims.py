@@ -150,7 +150,7 @@ def _request(dice: random.Random, driver: _Driver, is_gpu: bool) -> Json:
     if not is_gpu and dice.random() < 0.3:
         asked["tolerations"] = [{"key": TAINT["key"], "operator": "Exists"}]
     if dice.random() < 0.15:
-        asked["derivedAttributes"] = [{"name": ATTRIBUTES[-1], "expression": dice.choice((SIZE, f"[{SIZE}, 1]"))}]
+        asked["derivedAttributes"] = [{"name": ATTRIBUTES[-1], "expression": dice.choice((SIZE, f"[int({SIZE}), 1]"))}]
     return asked
 
 

@@ -4,6 +4,7 @@ Muster starts every gang that the allocator can serve on the idle cluster. The a
 writes, and counts the same capacities for it.
 """
 
+import itertools
 import json
 import os
 import subprocess
@@ -86,7 +87,7 @@ def compare(allocator, seed):
         return False
     assert sum(map(len, planned.values())) == case.pods * len(case.claims), f"seed {seed}"
     for node, results in planned.items():
-        theirs = allocator(case, node, list(map(pinned, case.claims * case.pods, results, strict=True)))
+        theirs = allocator(case, node, list(map(pinned, itertools.cycle(case.claims), results, strict=False)))
         assert list(map(comparable, theirs)) == list(map(comparable, results)), f"seed {seed}: the allocator refuses"
     return True
 
