@@ -20,7 +20,6 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.controller.writer import fenced_client
 from scheduler.core.model import devices, names
 from scheduler.core.model.claims import MILLI, Allocation, Device, Partition
-from scheduler.core.model.resource_slices import vendors
 from scheduler.inputs.cluster import caches, double_allocation, foreign_usage, informer_store, rival_pods
 from scheduler.inputs.objects import claims
 from scheduler.inputs.workloads import plans
@@ -218,11 +217,14 @@ class DeviceFence:
             await asyncio.sleep(POLL_S)
 
     def _is_exposed(self, row: Allocation) -> bool:
-        """Return whether other schedulers may allocate a device. CPUs do not count: all pods of a node share their device."""
+        """Return whether other schedulers may allocate a device, and so must be kept off it.
+
+        A share of another driver's device does not count, because all pods of a node may need it, as with CPUs.
+        """
         machine = self.cache.live.machine(row.pool)
-        if machine is None or row.driver == vendors.CPUS:
-            return False
-        return row.driver != machine.driver or row.pool in self.cache.live.unowned()
+        if machine is not None and row.driver == machine.driver:
+            return row.pool in self.cache.live.unowned()
+        return not row.share_id
 
     def _exposed_claims(self, planned: Iterable[plans.PlannedPod]) -> list[plans.PlannedClaim]:
         return [claim for pod in planned for claim in pod.claims if any(map(self._is_exposed, claim.rows))]
