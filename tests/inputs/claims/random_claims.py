@@ -4,11 +4,12 @@ The draws leave out what the manual's table of limits lists (docs/reference/devi
 """
 
 import random
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
 from scheduler.controller.writer import allocation_status
-from scheduler.core.model import gangs
+from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import engine, placements
 from scheduler.core.snapshot import snapshots
 from scheduler.inputs.claims import device_assignment, pod_requests
@@ -16,7 +17,7 @@ from scheduler.inputs.cluster import fleet
 from scheduler.inputs.objects import claims, device_classes, nodes, resource_slices
 from scheduler.inputs.workloads import plans
 from tests.core.placement.fleets import compiled
-from tests.support import fleets
+from tests.support import fleets, nvidia_devices
 from tests.testbed.fleet import vendor_slices
 from tests.testbed.fleet.vendor_slices import AMD, DRANET, NUMA, NVIDIA, ROOT
 
@@ -49,11 +50,13 @@ class _Driver:
     pool: str = "{node}"
     capacity: str = ""
     has_counters: bool = False
+    is_partitioned: bool = False
 
 
 def draw(seed: int) -> Case:
     dice = random.Random(seed)
-    gpus = _Driver(NVIDIA, capacity="memory") if dice.random() < 0.2 else _Driver(dice.choice((NVIDIA, AMD)))
+    shared, partitioned = _Driver(NVIDIA, capacity="memory"), _Driver(NVIDIA, is_partitioned=True)
+    gpus = dice.choice((shared, partitioned, _Driver(NVIDIA), _Driver(NVIDIA), _Driver(AMD)))
     others = [_Driver(DRANET)] * (dice.random() < 0.3)
     for _ in range(dice.choice((0, 1, 1, 2))):
         name = f"{''.join(dice.choices('abcdef', k=6))}.{dice.choice(('io', 'example.org'))}"
@@ -68,6 +71,9 @@ def draw(seed: int) -> Case:
         slices[node] = [item for driver in drivers for item in _slices(own, driver, node, driver is gpus)]
     wanted = [_claim(dice, gpus, others) for _ in range(dice.choice((1, 1, 1, 2)))]
     classes = [vendor_slices.device_class(driver.name) for driver in (gpus, *others)]
+    if gpus.is_partitioned:
+        selector = classes[0]["spec"]["selectors"][0]["cel"]
+        selector["expression"] = selector["expression"].replace("== 'gpu'", "== 'mig'")
     return Case(slices, classes, wanted, dice.choice((1, 1, 2, 3)))
 
 
@@ -89,10 +95,11 @@ def _value(dice: random.Random, attribute: str) -> Json:
 
 
 def _slices(dice: random.Random, driver: _Driver, node: str, has_gpus: bool) -> list[Json]:
-    entries = []
+    entries, products = [], dice.choice((["NVIDIA A30"], ["NVIDIA A30"], ["Tesla T4"], ["NVIDIA A30", "Tesla T4"]))
+    is_shared = driver.capacity and not (has_gpus and dice.random() < 0.3)
     for index in range(dice.randint(2, 6) if has_gpus else dice.randint(1, 5)):
         name = f"{'nic' if driver.name == DRANET else 'gpu' if has_gpus or dice.random() < 0.1 else 'device'}-{index}"
-        known = {"type": "gpu", "productName": "NVIDIA A30"} if has_gpus else {}
+        known = {"type": "gpu", "productName": dice.choice(products)} if has_gpus else {}
         own = {
             "uuid": f"{node}-{driver.name}-{index}",
             ID: f"{driver.name}/{name}",
@@ -103,12 +110,12 @@ def _slices(dice: random.Random, driver: _Driver, node: str, has_gpus: bool) -> 
         entry["attributes"] |= {each: _value(dice, each) for each in present}
         if has_gpus:
             entry["capacity"] = {"memory": {"value": "40Gi"}}
-        if has_gpus and driver.capacity:
+        if has_gpus and is_shared:
             entry["capacity"]["memory"]["requestPolicy"] = {
                 "default": "40Gi",
                 "validRange": {"min": "1Gi", "step": "1Gi"},
             }
-        elif driver.capacity:
+        elif is_shared:
             policies = (
                 {},
                 {"default": "1", "validValues": ["1", "2"]},
@@ -118,15 +125,13 @@ def _slices(dice: random.Random, driver: _Driver, node: str, has_gpus: bool) -> 
             entry["capacity"] = {
                 driver.capacity: {"value": dice.choice("234")} | ({"requestPolicy": policy} if policy else {})
             }
-        if driver.capacity and (
-            has_gpus or "requestPolicy" in entry["capacity"][driver.capacity] or dice.random() < 0.7
-        ):
+        if is_shared and (has_gpus or "requestPolicy" in entry["capacity"][driver.capacity] or dice.random() < 0.7):
             entry["allowMultipleAllocations"] = True
         if driver.has_counters:
             entry["consumesCounters"] = [{"counterSet": "card", "counters": {"lanes": {"value": dice.choice("112")}}}]
         if not has_gpus and driver.name != DRANET and dice.random() < 0.1:
             entry["taints"] = [TAINT]
-        entries.append(entry)
+        entries += _partitions(entry, dice.randint(1, 2)) if driver.is_partitioned else [entry]
     items = [vendor_slices.resource_slice(driver.name, node, entries)]
     if driver.has_counters:
         items.append(vendor_slices.resource_slice(driver.name, node, []))
@@ -135,6 +140,19 @@ def _slices(dice: random.Random, driver: _Driver, node: str, has_gpus: bool) -> 
     for item in items:
         item["spec"]["pool"] |= {"name": driver.pool.format(node=node), "resourceSliceCount": len(items)}
     return items
+
+
+def _partitions(gpu: Json, count: int) -> Iterator[Json]:
+    """Yield static MIG partitions, which have the attributes of their GPU."""
+    for start in range(count):
+        entry = nvidia_devices.nvidia_mig(int(gpu["name"][-1]), "1g.5gb", 19, start, 1)
+        uuid = gpu["attributes"]["uuid"]
+        own = {
+            "parentUUID": uuid,
+            "uuid": {"string": f"{start}-{uuid['string']}"},
+            ID: {"string": f"{NVIDIA}/{entry['name']}"},
+        }
+        yield entry | {"attributes": gpu["attributes"] | entry["attributes"] | own}
 
 
 def _request(dice: random.Random, driver: _Driver, is_gpu: bool) -> Json:
@@ -172,13 +190,17 @@ def _claim(dice: random.Random, gpus: _Driver, others: list[_Driver]) -> Json:
     constraints = [
         {
             dice.choice(("matchAttribute", "matchAttribute", "distinctAttribute")): dice.choice(
-                (*ATTRIBUTES, *ATTRIBUTES, f"{gpus.name}/uuid")
+                (*ATTRIBUTES, *ATTRIBUTES, f"{gpus.name}/{'parentUUID' if gpus.is_partitioned else 'uuid'}")
             ),
             "requests": dice.sample(names, dice.randint(0, len(names))),
         }
         for _ in range(dice.choice((0, 1, 1, 1, 2, 3)))
     ]
     return {"requests": requests, "constraints": constraints}
+
+
+GIVEN_UP = "the pods need different alternatives, and Muster found no combination"
+"""The answer for the one limit of the manual that the draws cannot leave out."""
 
 
 def plan(case: Case) -> dict[str, list[list[Json]]] | str:
@@ -200,7 +222,8 @@ def plan(case: Case) -> dict[str, list[list[Json]]] | str:
     gang = gangs.Gang("g", (gangs.Role("r", case.pods, request),))
     answer = engine.place(snapshots.empty(topology), gang, compiled(topology))
     if not isinstance(answer, placements.Placement):
-        return str(answer)
+        is_mixed = case.pods > 1 and request.alternatives and answer.reason is reasons.Reason.SEARCH_LIMIT
+        return GIVEN_UP if is_mixed else str(answer)
     results: dict[str, list[list[Json]]] = {}
     for grant in answer.grants:
         node = topology.nodes[grant.node].name

@@ -74,7 +74,7 @@ def comparable(results):
 
 
 def compare(allocator, seed):
-    """Check one case, and return whether its gang starts."""
+    """Check one case, and return whether its gang `starts`, `cannot` start, or is `missed` within the manual's limits."""
     case = random_claims.draw(seed)
     planned = random_claims.plan(case)
     if isinstance(planned, str):
@@ -83,18 +83,21 @@ def compare(allocator, seed):
             fitting += next(
                 pods for pods in range(case.pods, -1, -1) if not pods or allocator(case, node, case.claims * pods)
             )
+        if fitting >= case.pods and planned == random_claims.GIVEN_UP:
+            return "missed"
         assert fitting < case.pods, f"seed {seed}: the allocator serves the gang, but: {planned}"
-        return False
+        return "cannot"
     assert sum(map(len, planned.values())) == case.pods * len(case.claims), f"seed {seed}"
     for node, results in planned.items():
         theirs = allocator(case, node, list(map(pinned, itertools.cycle(case.claims), results, strict=False)))
         assert list(map(comparable, theirs)) == list(map(comparable, results)), f"seed {seed}: the allocator refuses"
-    return True
+    return "starts"
 
 
 def compare_all(allocator, seeds):
-    started = Counter(compare(allocator, seed) for seed in SEEDS or seeds)
-    assert SEEDS or min(started[True], started[False]) > len(seeds) / 5, "the draws must show both answers"
+    answers = Counter(compare(allocator, seed) for seed in SEEDS or seeds)
+    assert SEEDS or min(answers["starts"], answers["cannot"]) > len(seeds) / 5, "the draws must show both answers"
+    assert answers["missed"] <= answers.total() / 200
 
 
 @pytest.mark.proof
