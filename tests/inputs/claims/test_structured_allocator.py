@@ -37,7 +37,9 @@ def allocator():
             print(json.dumps(question), file=process.stdin, flush=True)
             answer = json.loads(process.stdout.readline())
             # It ends with an error, not with an empty answer, if `allocationMode: All` meets a constraint that fails.
-            assert not answer["error"] or "constraint would not be satisfied" in answer["error"], answer["error"]
+            # kube-scheduler also skips a node on which the search times out.
+            is_no_fit = answer["timedOut"] or "constraint would not be satisfied" in answer["error"]
+            assert is_no_fit or not answer["error"], answer["error"]
             return answer["results"]
 
         yield allocate
