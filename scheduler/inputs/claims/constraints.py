@@ -173,6 +173,8 @@ def with_attributes(
 
 def _published(selectors: tuple[str, ...], attribute: str, catalog: device_catalog.Catalog) -> set[bool]:
     """Return a set with True if any matching device has the attribute, and with False if any lacks it."""
+    if catalog.is_for_others(selectors):
+        return {_has(device.seen, attribute) for own in set(catalog.match_others(selectors).values()) for device in own}
     try:
         match = catalog.match(device_catalog.DeviceFilter(selectors))
     except device_catalog.SelectorError:

@@ -266,12 +266,14 @@ BOTH = [{"name": each["name"], "exactly": {"deviceClassName": each["deviceClassN
 @pytest.mark.parametrize(
     ("devices", "remedy"),
     [
-        ({"requests": BOTH}, "use a claim for each driver"),
-        ({"requests": BOTH, "constraints": [{"matchAttribute": "resource.kubernetes.io/pcieRoot"}]}, "no constraint"),
+        (
+            {"requests": BOTH, "constraints": [{"matchAttribute": "resource.kubernetes.io/pcieRoot"}]},
+            "request port: none of the devices that match has",
+        ),
         ({"requests": [{"name": "any", "firstAvailable": [GPU, PORT]}]}, "keep only the alternatives of one driver"),
     ],
 )
-async def test_a_claim_for_two_drivers_is_refused_with_its_remedy(
+async def test_a_claim_for_two_drivers_that_cannot_be_served_is_refused_with_its_remedy(
     home: live.Cluster, devices: dict[str, Any], remedy: str
 ) -> None:
     await ports(home, (await nodes(home))[0], 1)

@@ -53,7 +53,8 @@ async def test_a_name_of_nvidia_s_plugin_needs_the_option(home: live.Cluster) ->
 async def test_a_pod_that_is_left_to_kube_scheduler_is_not_called_invalid(home: live.Cluster) -> None:
     """Muster can't plan its claim, and need not."""
     template = live.template("odd", 2, tolerations=[{"key": "muster.dev/owned", "operator": "Exists"}])
-    template["spec"]["spec"]["devices"]["constraints"] = [{"matchAttribute": "gpu.muster.dev/index"}]
+    selector = {"cel": {"expression": "google.protobuf.Duration{seconds: 1} == duration('1s')"}}
+    template["spec"]["spec"]["devices"]["requests"][0]["exactly"]["selectors"] = [selector]
     await home.create(template)
     await home.start()
     await home.create(live.pod("theirs", claim="odd", gated=False), live.pod("ours", claim="odd"))
