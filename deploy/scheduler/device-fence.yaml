@@ -41,7 +41,7 @@ spec:
                 devices:
                   type: object
                   description: >-
-                    The names of the devices, by `DRIVER/POOL`. `GPU-mig-*` stands for all partitions of a GPU.
+                    The names of the devices, by `DRIVER/POOL`. `GPU-mig-*` stands for a GPU and its partitions.
                   additionalProperties: {type: array, items: {type: string}}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -96,7 +96,7 @@ spec:
     - name: fenced
       expression: >-
         object.status.allocation.devices.?results.orValue([]).filter(d, !d.?adminAccess.orValue(false)
-        && [d.device, d.device.split('-mig-')[0] + '-mig-*'].exists(name,
+        && [string(d.device), d.device.split('-mig-')[0] + '-mig-*'].exists(name,
         name in params.spec.devices[?(d.driver + '/' + d.pool)].orValue([])))
     # A policy has no clock, but the API server has just written the time of this request into the managed fields.
     - name: hasExpired

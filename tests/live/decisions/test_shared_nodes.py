@@ -97,7 +97,7 @@ async def refusal(team: teams.Team, device: str) -> str:
 @pytest.mark.floor
 async def test_the_policy_refuses_only_fenced_devices_and_only_until_the_fence_expires(other: teams.Team) -> None:
     assert "Muster is allocating device probed/gpu-1-mig-1g10gb-19-0" in await refusal(other, "gpu-1-mig-1g10gb-19-0")
-    assert not [each for each in ("gpu-1", "gpu-2", "gpu-0-mig-1g10gb-19-0") if await refusal(other, each)]
+    assert not [each for each in ("gpu-10", "gpu-2", "gpu-0-mig-1g10gb-19-0") if await refusal(other, each)]
     await fence(other.api, 4, "gpu-2")
     await other.until(lambda: refusal(other, "gpu-2"))
     await asyncio.sleep(5)
