@@ -11,11 +11,14 @@ import subprocess
 from collections import Counter
 
 import pytest
+import yaml
 
 from scheduler.core.model import claims, quantities
 from tests.inputs.claims import random_claims
-from tests.inputs.claims.random_claims import DOMAIN
+from tests.inputs.claims.random_claims import DOMAIN, ID
 from tests.testbed import build, fixtures
+from tests.testbed.fleet import vendor_slices
+from tests.testbed.fleet.vendor_slices import DRANET, NVIDIA, ROOT
 
 pytestmark = pytest.mark.external
 
@@ -75,9 +78,8 @@ def comparable(results):
     )
 
 
-def compare(allocator, seed):
+def compare(allocator, case, name):
     """Check one case, and return whether its gang `starts`, `cannot` start, or is `missed` within the manual's limits."""
-    case = random_claims.draw(seed)
     planned = random_claims.plan(case)
     if isinstance(planned, str):
         fitting = 0
@@ -87,17 +89,17 @@ def compare(allocator, seed):
             )
         if fitting >= case.pods and planned == random_claims.GIVEN_UP:
             return "missed"
-        assert fitting < case.pods, f"seed {seed}: the allocator serves the gang, but: {planned}"
+        assert fitting < case.pods, f"{name}: the allocator serves the gang, but: {planned}"
         return "cannot"
-    assert sum(map(len, planned.values())) == case.pods * len(case.claims), f"seed {seed}"
+    assert sum(map(len, planned.values())) == case.pods * len(case.claims), f"{name}"
     for node, results in planned.items():
         theirs = allocator(case, node, list(map(pinned, itertools.cycle(case.claims), results, strict=False)))
-        assert list(map(comparable, theirs)) == list(map(comparable, results)), f"seed {seed}: the allocator refuses"
+        assert list(map(comparable, theirs)) == list(map(comparable, results)), f"{name}: the allocator refuses"
     return "starts"
 
 
 def compare_all(allocator, seeds):
-    answers = Counter(compare(allocator, seed) for seed in SEEDS or seeds)
+    answers = Counter(compare(allocator, random_claims.draw(seed), f"seed {seed}") for seed in SEEDS or seeds)
     assert SEEDS or min(answers["starts"], answers["cannot"]) > len(seeds) / 5, "the draws must show both answers"
     assert answers["missed"] <= answers.total() / 200
 
@@ -110,3 +112,25 @@ def test_muster_starts_what_the_allocator_serves_and_nothing_that_it_forbids(all
 @pytest.mark.parametrize("first", range(300, 6300, 1000))
 def test_the_same_holds_for_many_more_claims(allocator, first):
     compare_all(allocator, range(first, first + 1000))
+
+
+@pytest.mark.parametrize("node", ["aws-p4d", "oci-gb200"])
+def test_the_same_holds_for_gpus_with_nics_on_real_nodes(allocator, traces, node):
+    documents = (
+        yaml.safe_load((traces / "real-nodes" / f"{node}-{kind}.yaml").read_text()) for kind in ("gpus", "nics")
+    )
+    items = [item for document in documents for item in document.get("items", [document])]
+    for spec in (item["spec"] for item in items):
+        spec |= {"nodeName": node, "pool": spec["pool"] | {"name": node}}
+        for entry in spec["devices"]:
+            entry["attributes"][ID] = {"string": f"{spec['driver']}/{entry['name']}"}
+    classes, answers = list(map(vendor_slices.device_class, (NVIDIA, DRANET))), set()
+    for kind, gpus, pods in itertools.product(("matchAttribute", "distinctAttribute"), (1, 2, 3), (1, 2)):
+        asked = (("g", NVIDIA, gpus), ("n", DRANET, 1))
+        requests = [
+            {"name": name, "exactly": {"deviceClassName": driver, "allocationMode": "ExactCount", "count": count}}
+            for name, driver, count in asked
+        ]
+        case = random_claims.Case({node: items}, classes, [{"requests": requests, "constraints": [{kind: ROOT}]}], pods)
+        answers.add(compare(allocator, case, f"{pods} pods with {gpus} GPUs and {kind}"))
+    assert answers == {"starts", "cannot"}

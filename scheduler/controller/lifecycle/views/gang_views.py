@@ -294,7 +294,7 @@ class GangView:
             named = {option.device_class for each in asked for option in each.alternatives or (each,)}
             matches = (catalog.match(device_catalog.DeviceFilter(classes[name].selectors)) for name in named)
             if named <= classes.keys() and not any(any(match.devices) for match in matches):
-                return sorted(named)
+                return [] if any(catalog.match_others(classes[name].selectors) for name in named) else sorted(named)
         return []
 
     def offered(self, pod: pods.Pod, compiled: fleet.Compiled) -> requests.PodRequest | None:
