@@ -44,6 +44,8 @@ async def test_helm_upgrades_and_rolls_back_over_the_secrets_and_stores_none(
     former_release.unpack(former_release.COMMIT, tmp_path, "deploy/chart")
     await asyncio.to_thread(helm, home, "install", "muster", str(tmp_path / "deploy/chart"), "--create-namespace")
     former = await settled_paths(home)
+    # Without nodes, no rollout would replace the former release's pods.
+    home.kubectl("-n", SPACE, "delete", "deployment", NAME, "--cascade=foreground")
 
     seen = [former]
     for source in ("muster", "secret"):
