@@ -27,6 +27,7 @@ class Project:
     bases: tuple[str, ...] = ()
 
 
+RULES = "x-kubernetes-validations"
 TRAINING_KINDS = ("pytorchjob", "tfjob", "jaxjob", "xgboostjob", "paddlejob")
 PROJECTS = {
     "mpi-operator": Project("manifests/overlays/standalone"),
@@ -70,4 +71,6 @@ def _without_pod_schemas(value: Any) -> Any:
         return value
     if "containers" in (value.get("properties") or ()):
         return {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
+    if RULES in value:  # one that reads a pod spec does not compile without its schema
+        value = value | {RULES: [each for each in value[RULES] if ".template.spec.template.spec" not in each["rule"]]}
     return {key: _without_pod_schemas(inner) for key, inner in value.items()}
