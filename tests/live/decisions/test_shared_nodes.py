@@ -1,4 +1,4 @@
-"""Muster and kube-scheduler allocate the untainted GPUs of the same three nodes, and the writes of both are delayed."""
+"""Muster and kube-scheduler allocate the untainted GPUs of the same six nodes, and the writes of both are delayed."""
 
 import asyncio
 import random
@@ -19,9 +19,9 @@ from tests.testbed.controllers import manifests
 from tests.testbed.faults import proxy, rules
 from tests.testbed.fleet import presets
 
-FLEET = presets.Fleet("shared", ((presets.Rack("hgx-h100", 3),),))
-THEIRS_AT_ONCE, OURS_AT_ONCE, GANGS_AT_ONCE = 10, 8, 4
-"""With gangs of two, these pods need 26 of the 24 GPUs."""
+FLEET = presets.Fleet("shared", ((presets.Rack("hgx-h100", 6),),))
+THEIRS_AT_ONCE, OURS_AT_ONCE, GANGS_AT_ONCE = 20, 16, 8
+"""With gangs of two, these pods need 52 of the 48 GPUs."""
 
 WRITES = ("create", "update", "patch")
 CLAIM_STATUS = rules.Match(WRITES, resource="resourceclaims", subresource="status")
@@ -105,7 +105,7 @@ async def test_the_policy_refuses_only_fenced_devices_and_only_until_the_fence_e
 
 
 def job(name: str, at_once: int, pods: int, **more: str) -> JsonDict:
-    item = work.job(name, at_once, "one")
+    item = work.job(name, min(at_once, pods), "one")
     item["spec"] |= {"completions": pods, "completionMode": "NonIndexed", "backoffLimit": 0}
     item["spec"]["template"]["spec"] |= more
     return item
@@ -118,7 +118,13 @@ async def gpus_of(api: client.Client, pod: JsonDict) -> list[str]:
     )
 
 
-@pytest.mark.parametrize("pods", [pytest.param(24, marks=(pytest.mark.regression, pytest.mark.floor)), 500])
+@pytest.mark.parametrize(
+    "pods",
+    [
+        pytest.param(30, marks=(pytest.mark.regression, pytest.mark.floor)),
+        pytest.param(500, marks=pytest.mark.timeout(patient(1800))),
+    ],
+)
 async def test_no_two_running_pods_have_the_same_gpu_and_no_job_fails(
     team: teams.Team, other: teams.Team, pods: int
 ) -> None:
@@ -151,15 +157,16 @@ async def test_no_two_running_pods_have_the_same_gpu_and_no_job_fails(
             del running[key]
             ended.add(key)
             open_gangs, progress_at = open_gangs - 0.5 * key[1].startswith("gang-"), time.monotonic()
-        await asyncio.sleep(0.3)
+        await asyncio.sleep(0.5)
 
     async def outcomes() -> list[JsonDict]:
         statuses = [each["status"] for space in (team, other) for each in await space.list(work.BATCH, "jobs")]
-        return statuses if all(each.get("conditions") for each in statuses) else []
+        kinds = ({condition["type"] for condition in each.get("conditions", ())} for each in statuses)
+        return statuses if all(each & {"Complete", "Failed"} for each in kinds) else []
 
     statuses = await team.until(outcomes)
+    assert not [each for each in statuses if each.get("failed")]
     assert sum(each.get("succeeded", 0) for each in statuses) == 2 * pods
-    assert not any(each.get("failed") for each in statuses)
     events = [each for space in (team, other) for each in await space.list("events.k8s.io/v1", "events")]
     print({reason: sum(each["reason"] == reason for each in events) for reason in ("DeviceConflict", "GangRolledBack")})
     print("refused by the fence:", sum("Muster is allocating" in each.get("note", "") for each in events))
