@@ -113,12 +113,11 @@ async def test_a_gang_waits_whole_starts_in_one_rack_and_gets_a_lost_pod_back(te
 
 
 def deepspeed_runtime() -> JsonDict:
-    """Return Trainer's DeepSpeed runtime, with a required rack and a launcher that waits for its workers to be ready."""
+    """Return Trainer's DeepSpeed runtime, whose launcher waits for its workers to be ready, with a required rack."""
     folder = build.operators_program().parent / "trainer/manifests/base/runtimes"
     runtime = yaml.safe_load((folder / "deepspeed_distributed.yaml").read_text())
     made = runtime["spec"]["template"]
-    launcher, node = made["spec"]["replicatedJobs"]
-    made["spec"]["replicatedJobs"] = [node, launcher | {"dependsOn": [{"name": "node", "status": "Ready"}]}]
+    assert made["spec"]["replicatedJobs"][-1]["dependsOn"] == [{"name": "node", "status": "Ready"}]
     made["metadata"] = {"annotations": work.IN_ONE_RACK}
     return runtime
 
