@@ -66,7 +66,7 @@ def cluster_objects(version: str, driver: bool, taint_rules: bool, kueue: bool) 
     of_driver = ["muster-dra-driver"] if driver else []
     roles += of_driver
     owned = [names.OWNED_POLICY] if driver and taint_rules else []
-    validations = sorted([*of_driver, *owned, "muster-device-fence", "muster-suspension"])
+    validations = sorted([*of_driver, *owned, "muster-device-fence", "muster-planned-rank", "muster-suspension"])
     gate = ["muster-placement"] if tuple(map(int, re.findall(r"\d+", version))) >= (1, 36) else []
     mutations = [admission_names.ADMIN_ACCESS] if owned else []
     mutations += [admission_names.DRIVER_UPGRADES, *gate] if driver and gate else gate
