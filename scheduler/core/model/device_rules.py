@@ -66,6 +66,8 @@ class DeviceRules:
     nodes : tuple of str
         The nodes that the rules are for. If there are none, they are for all other nodes whose `model_of` is `model`. So
         a request does not grow with the number of equal nodes.
+    alternatives : int
+        How many of the pod's alternatives have rules. They divide the steps of the search among them.
     """
 
     requests: tuple[DeviceRequest, ...]
@@ -73,6 +75,7 @@ class DeviceRules:
     other_classes: tuple[str, ...] = ()
     model: str = ""
     nodes: tuple[str, ...] = ()
+    alternatives: int = 1
 
 
 def model_of(machine: nodes.NodeTopology) -> str:

@@ -243,14 +243,17 @@ def _device_requests(
     ):
         raise RequestError(where, f"requests more than {MAX_DEVICES} devices: request at most those of one node")
     others = {need.where for choice, _ in every for need in choice if need.of_other}
+    distinct = list(dict.fromkeys(merged))
+    ruled = min(sum(bool(option.device_rules) for option in distinct), MAX_CHOICES)
     return tuple(
         replace(
             option,
             resources=tuple(sorted((*counted, *option.resources))),
             caps=((levels.HOSTNAME, limits.most),) if limits.most else (),
             device_tolerations=device_tolerations(planned, others),
+            device_rules=tuple(replace(rules, alternatives=ruled) for rules in option.device_rules),
         )
-        for option in dict.fromkeys(merged)
+        for option in distinct
     )
 
 

@@ -120,14 +120,27 @@ def _are_all_gpus_eligible(
 def count_pods_under_device_rules(
     snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, selected_nodes: NodeSelection = ALL
 ) -> Counts:
-    """Return how many pods fit on each node under the pod's `device_rules`. Unschedulable nodes may be counted."""
+    """Return how many pods fit on each node under the pod's `device_rules`. Unschedulable nodes may be counted.
+
+    If the search takes more than `device_search.MAX_CLUSTER_STEPS`, only the emptiest nodes are counted.
+    """
     assert pod.rules is not None
     rows, positions = np.arange(len(pod.rules))[selected_nodes], pod.rules[selected_nodes]
     fit = np.zeros(len(rows), dtype=np.int32)
-    for position in np.unique(positions[positions >= 0]).tolist():
+    if pod.admitted is not None:  # Spend no steps on nodes that the pod may not use.
+        positions = np.where(pod.eligible[selected_nodes] > 0, positions, -1)
+    free_gpus = np.bitwise_count(snapshot.free_mask[selected_nodes] & pod.eligible[selected_nodes])
+    emptiest_first = positions[np.argsort(~free_gpus, kind="stable")]
+    steps = device_search.MAX_CLUSTER_STEPS // pod.request.device_rules[0].alternatives
+    for position in dict.fromkeys(emptiest_first[emptiest_first >= 0].tolist()):
         there = positions == position
-        problem = device_search.prepare(pod.request.device_rules[position])
-        fit[there] = device_search.count_pods(problem, free_stocks(snapshot, pod, rows[there]), int(there.sum()))
+        problem, free = (
+            device_search.prepare(pod.request.device_rules[position]),
+            free_stocks(snapshot, pod, rows[there]),
+        )
+        fit[there], steps = device_search.count_pods(problem, free, int(there.sum()), steps)
+        if steps <= 0:
+            break
     return fit
 
 

@@ -20,6 +20,12 @@ from scheduler.core.model import device_rules
 MAX_STEPS = 30_000
 """How many devices one search may try. It counts steps, not time, so that a replay decides the same."""
 
+MAX_CLUSTER_STEPS = 600_000
+"""How many steps one count may take on all nodes together, which is about half a second. Cached searches count too."""
+
+STEPS_PER_CANDIDATE = 10
+"""What it costs to prepare one candidate, in steps of the same duration."""
+
 MAX_UNITS = 256
 """The most units that a search finds on one node."""
 
@@ -89,6 +95,13 @@ class _Solution(NamedTuple):
     picks: tuple[tuple[int, int], ...]
 
 
+class _Packing(NamedTuple):
+    """The units that fit together on a node, and the steps that it took to find them."""
+
+    units: tuple[_Solution, ...]
+    steps: int
+
+
 @dataclass(frozen=True, slots=True, eq=False)
 class Part:
     """Requests that are independent of the pod's other requests.
@@ -103,6 +116,8 @@ class Part:
         Sets of counters, and how much a unit takes from each set at least.
     patterns : tuple of Takes, or None
         All that a unit can take, if no two of these share a counter. The count then needs no search.
+    steps : int
+        What the search for the patterns took.
     """
 
     counters: tuple[tuple[Stock, ...], ...]
@@ -111,6 +126,7 @@ class Part:
     bounds: tuple[tuple[tuple[int, ...], int], ...]
     guards: int
     patterns: tuple[Takes, ...] | None = None
+    steps: int = 0
 
     def amounts(self, free: Mapping[Stock, int]) -> tuple[int, ...]:
         """Return the value of each counter."""
@@ -136,35 +152,57 @@ class Problem:
         return _stocks_of(request.kind, request.candidates[chosen.candidate])
 
 
-def count_pods(problem: Problem, free_by_stock: Callable[[Stock], Ints], node_count: int) -> Ints:
-    """Return how many pods fit on each of some nodes, given what they have free of each stock."""
+def count_pods(
+    problem: Problem, free_by_stock: Callable[[Stock], Ints], node_count: int, steps: int
+) -> tuple[Ints, int]:
+    """Return how many pods fit on each of some nodes, given what they have free of each stock, and the `steps` left.
+
+    The emptiest nodes are searched first, and always at least one. Those for which no steps are left count as full.
+    """
     fit = np.full(node_count, UNLIMITED, dtype=np.int64)
-    for part in problem.parts:
+    steps -= STEPS_PER_CANDIDATE * sum(len(request.candidates) for request in problem.requests)
+    steps -= sum(part.steps for part in problem.parts)
+    for done, part in enumerate(problem.parts):
         free = np.zeros((node_count, len(part.counters)), dtype=np.int64)
         for counter, stocks in enumerate(part.counters):
             free[:, counter] = sum(map(free_by_stock, stocks))
         rows = np.flatnonzero(fit)
-        fit[rows] = np.minimum(fit[rows], _count_units(part, free[rows]) // len(part.units))
-    return fit
+        units, spent = _count_units(part, free[rows], max(0, steps) // (len(problem.parts) - done))
+        fit[rows] = np.minimum(fit[rows], units // len(part.units))
+        steps -= spent
+    return fit, steps
 
 
-def _count_units(part: Part, free: Ints) -> Ints:
-    """Return how many units fit, for each row of counters in `free`."""
+def _count_units(part: Part, free: Ints, steps: int = 0) -> tuple[Ints, int]:
+    """Return how many units fit for each row of counters in `free`, and the steps spent. No search begins after `steps`."""
     fit = np.zeros(len(free), dtype=np.int64)
     if part.patterns is not None:
         for takes in part.patterns:
             counters, amounts = ([each[column] for each in takes] for column in (0, 1))
             fit += (free[:, counters] // np.array(amounts, dtype=np.int64)).min(axis=1, initial=UNLIMITED)
-        return fit
+        return fit, 0
     hopeful = np.ones(len(free), dtype=np.bool_)
     for counters_of_bound, amount in part.bounds:
         hopeful &= free[:, counters_of_bound].sum(axis=1, dtype=np.float64) >= amount
-    fit[hopeful] = [len(_pack_amounts(part, tuple(row))) for row in free[hopeful].tolist()]
-    return fit
+    states = list(map(tuple, free[hopeful].tolist()))
+    found, spent = dict[tuple[int, ...], int](), 0
+    for amounts in sorted(dict.fromkeys(states), key=sum, reverse=True):
+        if spent > steps:
+            break
+        packing = _pack_amounts(part, amounts)
+        found[amounts], spent = len(packing.units), spent + packing.steps
+    fit[hopeful] = [found.get(amounts, 0) for amounts in states]
+    return fit, spent
+
+
+def _fits(part: Part, free: Mapping[Stock, int]) -> bool:
+    """Return whether all units of a part fit on one node."""
+    units, _ = _count_units(part, np.array([part.amounts(free)]))
+    return bool(units[0] >= len(part.units))
 
 
 @lru_cache(maxsize=1 << 15)
-def _pack_amounts(part: Part, amounts: tuple[int, ...]) -> tuple[_Solution, ...]:
+def _pack_amounts(part: Part, amounts: tuple[int, ...]) -> _Packing:
     """Return as many units as fit together. That is the most that can, unless the search runs out of steps."""
     search, free = _Search(part), part.packed(amounts)
     best: tuple[_Solution, ...] = ()
@@ -172,7 +210,7 @@ def _pack_amounts(part: Part, amounts: tuple[int, ...]) -> tuple[_Solution, ...]
         best += found
     while 0 < len(best) < MAX_UNITS and (found := search.find(free, len(best) + 1)):
         best = found
-    return best
+    return _Packing(best, MAX_STEPS - search.steps)
 
 
 def _amount(packed: int, counter: int) -> int:
@@ -271,8 +309,8 @@ class Chooser:
         avoided = dict.fromkeys(avoided, 0)
         for part in self.problem.parts:
             if part.patterns is None and part not in self._plans:
-                self._plans[part] = _pack_amounts(part, part.amounts(self.free))
-            fits = avoided and _count_units(part, np.array([part.amounts(self.free | avoided)]))[0] >= len(part.units)
+                self._plans[part] = _pack_amounts(part, part.amounts(self.free)).units
+            fits = avoided and _fits(part, self.free | avoided)
             for unit in part.units:
                 best = self._best(part, unit, self.free | avoided, chosen, rank, realise) if fits else None
                 best = best or self._best(part, unit, self.free, chosen, rank, realise)
@@ -303,7 +341,7 @@ class Chooser:
         for _, chosen in sorted(realise(self._picks(unit, solution), usable, before) for solution in found):
             if part.patterns is not None:
                 return chosen
-            rest = _pack_amounts(part, part.amounts(self._without(chosen)))
+            rest = _pack_amounts(part, part.amounts(self._without(chosen))).units
             if len(rest) >= len(self._plans[part]) - 1:
                 self._plans[part] = rest
                 return chosen
@@ -466,7 +504,7 @@ def _with_patterns(part: Part) -> Part:
         taken = ((counter, MOST - _amount(solution.left, counter)) for counter in range(len(part.counters)))
         patterns.append(tuple(each for each in taken if each[1]))
         if not used.isdisjoint(own := dict(patterns[-1])):
-            return part
+            return replace(part, steps=MAX_STEPS - search.steps)
         used.update(own)
     is_complete = search.steps > 0 and (all(patterns) or len(patterns) == 1)
-    return replace(part, patterns=tuple(patterns)) if is_complete else part
+    return replace(part, patterns=tuple(patterns) if is_complete else None, steps=MAX_STEPS - search.steps)
