@@ -39,3 +39,17 @@ def test_a_gang_can_count_on_the_gpus_of_a_terminating_hidden_gang():
     submit(core, gang("one-node", 1, 4), 2)
     assert start_prospects.assess_whether_gang_will_start(core, "one-node") is start_prospects.Prospect.CERTAIN
     assert start_prospects.assess_whether_gang_will_start(core, "wide") is start_prospects.Prospect.NONE
+
+
+@pytest.mark.regression
+def test_a_hidden_gang_on_an_overcommitted_node_is_freed_once():
+    """A node is overcommitted if a DeviceClass provides a pod's nvidia.com/gpu, which is then not in its allocatable."""
+    core = machine(preempt=False)
+    run_on(core, 0, gang("service", 1, 4, serves=True))
+    node = core.snapshot.topology.nodes[1].name
+    core.handle(events.Occupied("pod/old", node, snapshots.Grant(1, resources=(("nvidia.com/gpu", 4),))), 0)
+    core.handle(events.Occupied("claim/old", node, snapshots.Grant(1, 0b1111, 1000, pods=0)), 0)
+    core.handle(events.GangHidden(gang("hidden", 1, 4), held_as=("pod/old", "claim/old")), 0)
+    assert node in core.foreign.overcommitted_nodes
+    submit(core, gang("wide", 2, 4), 1)
+    assert endless_gangs.EndlessGangs(core).find_endless_blockers(core.queue.waiting["wide"]) == ("service",)

@@ -377,7 +377,8 @@ class ForeignPods:
         """Return the snapshot as it would be with the resources of `removed_holders` and the `freed_grants` released.
 
         A holder is a pod, claim or device taint that uses node resources outside Muster's gangs. The input is not
-        modified. On overcommitted nodes, the remaining holders get the freed resources first.
+        modified. On overcommitted nodes, the remaining holders get the freed resources first. The `freed_grants` of a
+        hidden gang are the charges of its holders, which then do not remain.
         """
         grants = [*freed_grants, *self._iterate_charged_grants(sorted(removed_holders))]
         if not grants:
@@ -385,8 +386,17 @@ class ForeignPods:
         free = snapshot.copy()
         bulk.release_all(free, grants)
         nodes = {snapshot.topology.nodes[grant.node].name for grant in grants} if self.overcommitted_nodes else set()
-        for node in sorted(self.overcommitted_nodes & nodes):
-            staying = [holder for holder in self._holders_in_charging_order(node) if holder not in removed_holders]
+        if not (short := self.overcommitted_nodes & nodes):
+            return free
+        rows = {free.topology.row[node] for node in short}
+        freed = Counter(grant for grant in freed_grants if grant.node in rows)
+        for node in sorted(short):
+            staying = []
+            for holder in (each for each in self._holders_in_charging_order(node) if each not in removed_holders):
+                if (charged := self.grant_charged_to(holder)) is not None and freed[charged] > 0:
+                    freed[charged] -= 1
+                else:
+                    staying.append(holder)
             bulk.release_all(free, list(self._iterate_charged_grants(staying)))
             for holder in staying:
                 wanted = replace(self._by_holder[holder].wanted, node=free.topology.row[node])
