@@ -157,6 +157,8 @@ class Ledger:
                 self.leave(name, "resting")
             case effects.Evict(gang, _, reason, _, by=by):
                 assert self.state[name] == "running"
+                if reason is effects.Eviction.NOT_RECOVERED:  # Requested too, but queued again without a back-off.
+                    assert self.requested.pop(name) == (reason, None)
                 self._check_eviction(gang, reason, by, now)
                 self.evicted[name] += 1
                 self.evictions[reason] += 1
@@ -314,7 +316,9 @@ class Ledger:
     ) -> None:
         """S5: nobody leaves without the cause that is given."""
         nodes = {node for node, *_ in self.pods[gang.name]}
-        assert not (by and by.gang) or self.known[by.gang].preempts, f"S5: {by.gang} must never preempt"
+        # Of two gangs that block each other's missing pods, one has to go, whatever their policies are.
+        is_preemption = by and by.gang and reason is not effects.Eviction.MEMBER_LOST
+        assert not is_preemption or self.known[by.gang].preempts, f"S5: {by.gang} must never preempt"
         match reason:
             case effects.Eviction.NODE_FAILED:
                 assert any("failed" in self.down[node] for node in nodes)
