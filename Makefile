@@ -14,6 +14,7 @@ UV := $(shell uv --version >/dev/null 2>&1 && command -v uv)
 ANY_UV := $(or $(UV),$(BIN)/uv)
 
 export NUMBA_CACHE_DIR := $(shell tools/numba-cache.sh "$(CACHE)" "$(NUMBA_CACHE_DIR)")
+export MYPY_CACHE_DIR ?= $(CACHE)/mypy
 export PYTHONHASHSEED ?= random
 # Programs keep their compiled modules, even if the machine's settings forbid it: without them each start takes seconds.
 export PYTHONDONTWRITEBYTECODE :=
@@ -81,7 +82,7 @@ arch: $(STAMP) ## import contracts
 
 test: ## lint, import contracts, types and the quick tests; needs no Go, no root and no other program
 test-fast: ## the tests of `make test`, without lint and types
-test-ci: ## what CI adds to `make test`: known regressions, and proofs on real parts; needs root
+test-ci: ## what CI adds to `make test`: regressions, proofs, and the scenarios of what differs from BASE; needs root
 test-long: ## the tests that CI leaves out and that need no cluster; an interrupted run resumes
 test-cluster: ## every test that `make test` leaves out; needs root
 test-all: ## every test; ONLY="tests/core/gang tests/live" limits it to folders; needs root
@@ -91,7 +92,7 @@ test test-fast test-ci test-long test-cluster test-all $(STAGES:%=stage-%): stag
 
 # One run serves all targets of a command, such as `make test test-ci`.
 stages: $(STAMP)
-	@$(BIN)/python -m tools.stage_runner $(MAKECMDGOALS) --tiers="$(TIERS)" --only="$(ONLY)" --pytest $(PYTEST_FLAGS)
+	@$(BIN)/python -m tools.stage_runner $(MAKECMDGOALS) --tiers="$(TIERS)" --only="$(ONLY)" --base="$(BASE)" --pytest $(PYTEST_FLAGS)
 
 modules:
 	@$(MAKE) --no-print-directory stage-collection

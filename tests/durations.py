@@ -13,8 +13,6 @@ ROOT = Path(__file__).parents[1]
 LIST = ROOT / "tests/slow.txt"
 LIMIT_S = 0.15
 """The processor time that the cases of a test function may take on average."""
-FILE_LIMIT_S = 1.0
-"""The cheapest function of each file may take this long for all its cases, so that `make test` visits most files."""
 HEAD = "# Too slow for `make test`. Written by `make durations`.\n"
 
 type Costs = Mapping[str, list[float]]
@@ -44,10 +42,8 @@ def read(report: Path) -> Costs:
 def updated(listed: Iterable[str], costs: Costs, limit_s: float) -> list[str]:
     """Return the new list. A function that was not measured stays on it while it exists."""
     unmeasured = {name for name in listed if name not in costs and _exists(name)}
-    dearest_first = sorted(costs, key=lambda name: sum(costs[name]), reverse=True)
-    cheapest = {name.partition("::")[0]: name for name in dearest_first if sum(costs[name]) < FILE_LIMIT_S}
     slow = {name for name, cases in costs.items() if statistics.mean(cases) > limit_s}
-    return sorted(unmeasured | slow.difference(cheapest.values()))
+    return sorted(unmeasured | slow)
 
 
 def _exists(function: str) -> bool:

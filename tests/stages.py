@@ -33,20 +33,17 @@ REAL_TIME = (
     "simulator/test_workers.py",
 )
 """The exceptions in those folders: they wait for other processes, or for real time to pass."""
-IN_CI = (
-    # The rules of the source tree, and what the releases stored and offered.
-    *("architecture/", "tools/manual/test_reference.py", "released/"),
-    # Many of these scenarios reproduce a fault that Muster once had.
-    *("scenarios/device_plugin/", "scenarios/episodes/", "scenarios/lost_pods/", "scenarios/node_failures/"),
-    *("scenarios/preemption/", "scenarios/waiting/"),
-)
-"""CI runs the slow tests below these paths too, unless they need real parts."""
+IN_CI = ("tests/architecture/", "tests/tools/manual/test_reference.py", "tests/released/", "tests/scenarios/episodes/")
+"""CI always runs the slow tests below these paths, unless they need real parts: they are rules, or regressions."""
 ON_REAL_PARTS = ("external", "testbed", "installation")
 EXTERNAL_FIXTURES = {"page", "traces"}
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--tier", choices=TIERS, action="append", help="run the tests of this tier; may be repeated")
+    parser.addoption(
+        "--in-ci", action="append", default=[], metavar="PATH", help="add the slow tests below this path to the tier ci"
+    )
     parser.addoption("--stage", choices=STAGES, help="run the tests of this stage")
     parser.addoption(
         "--stage-files",
@@ -62,7 +59,7 @@ def tier_of(item: pytest.Item) -> str:
         return "long"
     if not marks & {"slow", *ON_REAL_PARTS}:
         return "quick"
-    listed = item.nodeid.removeprefix("tests/").startswith(IN_CI) and marks.isdisjoint(ON_REAL_PARTS)
+    listed = item.nodeid.startswith((*IN_CI, *item.config.getoption("--in-ci"))) and marks.isdisjoint(ON_REAL_PARTS)
     return "ci" if listed or marks & {"proof", "regression"} else "long"
 
 

@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from tools import changes
+
 ROOT = Path(__file__).parents[1]
 LIMIT_S = 50
 TESTS_OF = {
@@ -33,60 +35,6 @@ TESTS_OF = {
     "tests/": "tests/",
 }
 """Where the tests of a folder are; the first prefix that matches counts."""
-SCENARIOS = "tests/scenarios"
-SCENARIOS_OF = {
-    "controller/documents/": "documents",
-    "controller/kueue/": "agreement",
-    "controller/lifecycle/detectors/": "node_failures preemption",
-    "controller/lifecycle/holds/": "starting operators preemption",
-    "controller/lifecycle/node_shortages": "scaling",
-    "controller/lifecycle/phases/replica_": "services",
-    "controller/lifecycle/scale_ups": "scaling",
-    "controller/lifecycle/service": "services",
-    "controller/lifecycle/views/binding/": "node_failures starting",
-    "controller/lifecycle/views/capacity/": "scaling waiting",
-    "controller/lifecycle/views/eviction/": "preemption differential",
-    "controller/lifecycle/views/planning/": "starting device_plugin",
-    "controller/lifecycle/": "lost_pods starting node_failures preemption episodes",
-    "controller/messages/": "waiting",
-    "controller/writer/": "starting preemption episodes",
-    "core/forecast/": "waiting",
-    "core/gang/capacity/": "node_failures device_plugin",
-    "core/gang/constraints/": "starting services",
-    "core/gang/diagnosis/": "waiting",
-    "core/gang/handlers/replica_": "services",
-    "core/gang/handlers/": "lost_pods preemption starting",
-    "core/gang/preemption/": "preemption",
-    "core/gang/reservations/": "waiting documents",
-    "core/gang/tenants/": "documents preemption",
-    "core/gang/": "preemption waiting episodes",
-    "core/model/": "starting device_plugin",
-    "core/placement/evictions/": "preemption",
-    "core/placement/": "starting",
-    "core/snapshot/": "device_plugin",
-    "endpoints/console/": "waiting",
-    "endpoints/explain/": "waiting",
-    "endpoints/": "starting agreement",
-    "inputs/claims/": "starting node_failures",
-    "inputs/cluster/health/": "device_plugin node_failures",
-    "inputs/cluster/indexes/service_": "services",
-    "inputs/cluster/machines/": "device_sources device_plugin starting",
-    "inputs/cluster/": "device_plugin starting episodes",
-    "inputs/node_rules/": "starting waiting",
-    "inputs/objects/": "starting operators",
-    "inputs/policies/": "documents",
-    "inputs/workloads/services": "services",
-    "inputs/workloads/": "operators lost_pods",
-    "kubectl/assess/": "agreement",
-    "programs/service/": "episodes starting waiting defects",
-}
-"""The scenarios for the paths below scheduler/, the closest first. The first prefix that matches counts."""
-
-
-def changed(base: str) -> list[str]:
-    """Return the files that differ from the common ancestor with `base`, committed or not."""
-    commands = (("diff", "--name-only", "--merge-base", base), ("ls-files", "--others", "--exclude-standard"))
-    return [name for words in commands for name in subprocess.check_output(["git", *words], text=True).splitlines()]
 
 
 def tests_for(name: str) -> str:
@@ -102,16 +50,10 @@ def tests_for(name: str) -> str:
     return next((folder.as_posix() for folder in path.parents[:-2] if any((ROOT / folder).rglob("test_*.py"))), "")
 
 
-def scenarios_for(name: str) -> list[str]:
-    """Return the folders of the scenarios that concern a changed file."""
-    matches = (folders for prefix, folders in SCENARIOS_OF.items() if name.startswith(f"scheduler/{prefix}"))
-    return [] if name.endswith(".md") else [f"{SCENARIOS}/{folder}" for folder in next(matches, "").split()]
-
-
 def paths_for(names: Sequence[str]) -> list[str]:
     """Return the tests for some changed files in the order of the run: single files, folders, and then scenarios."""
     own = sorted({tests_for(name) for name in names} - {""}, key=lambda path: (not path.endswith(".py"), path))
-    scenarios = sorted(each for name in names for each in enumerate(scenarios_for(name)))
+    scenarios = sorted(each for name in names for each in enumerate(changes.scenarios_for(name)))
     return list(dict.fromkeys([*own, *(path for _, path in scenarios)]))
 
 
@@ -127,7 +69,7 @@ class Selection:
         from tests import stages  # pytest has to import its plugins first
 
         def is_wanted(item: pytest.Item) -> bool:
-            if item.path.is_relative_to(ROOT / SCENARIOS):
+            if item.path.is_relative_to(ROOT / changes.SCENARIOS):
                 return not any(map(item.get_closest_marker, stages.ON_REAL_PARTS))
             return stages.tier_of(item) == "quick"
 
@@ -189,7 +131,7 @@ def main() -> int:
     args = parser.parse_args()
     base, deadline = args.base, Deadline(time.monotonic() + args.limit)
     os.chdir(ROOT)
-    names = changed(base)
+    names = changes.changed(base)
     found = paths_for(names)
     paths = [path for path in found if not any(path.startswith(f"{other}/") for other in found)]
     print(f"{len(names)} files differ from {base}; tests: {' '.join(paths) or 'none'}", flush=True)

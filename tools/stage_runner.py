@@ -8,13 +8,14 @@ import asyncio
 import os
 import re
 import shutil
+import subprocess
 import sys
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from tools import passed_tests, run_durations
+from tools import changes, passed_tests, run_durations
 
 LOGS, REPORTS = Path("build/stages"), Path("build/junit")
 FOLDERS = ("scheduler", "simulator", "dra_driver", "muster_gateway", "benchmarks", "tools", "tests")
@@ -75,11 +76,17 @@ def wanted(goals: Sequence[str], tiers: Sequence[str], only: Sequence[str]) -> l
 
 
 def define(
-    names: Sequence[str], tiers: Sequence[str], only: Sequence[str], flags: Sequence[str], record: Path | None
+    names: Sequence[str],
+    tiers: Sequence[str],
+    only: Sequence[str],
+    flags: Sequence[str],
+    scenarios: Sequence[str],
+    record: Path | None,
 ) -> dict[str, Stage]:
     """Return all stages for a run of those in `names`.
 
-    `only` limits the tests to folders, `flags` go to pytest, and `record` keeps the tests that have passed.
+    `only` limits the tests to folders, `flags` go to pytest, `scenarios` join the tier ci, and `record` keeps the
+    tests that have passed.
     """
     folders = [os.path.relpath(path) for path in only] or FOLDERS
     replays = any(path == "tests" or path.startswith(("tests/simulator", "tests/benchmarks")) for path in folders)
@@ -89,6 +96,7 @@ def define(
 
     pytest = [sys.executable, "-m", "pytest", "-q", "-rfEs", "--continue-on-collection-errors"]
     pytest += [f"--tier={tier}" for tier in tiers]
+    pytest += [f"--in-ci={path}" for path in scenarios]
     pytest += ["-p", passed_tests.__name__, f"--passed={record}"] if record else []
     staged = [*pytest, "-p", "tests.stages", f"--stage-files={LOGS}", *folders]
 
@@ -196,16 +204,29 @@ async def _execute(stage: Stage, log: Path) -> int:
     return ended.result()
 
 
+def _scenarios_in_ci(base: str) -> list[str]:
+    try:
+        names = changes.changed(base)
+    except OSError, subprocess.CalledProcessError:  # No Git checkout, or no such commit.
+        names = []
+    paths = changes.scenarios_in_ci(names)
+    change = f"the {len(names)} files that differ from {base}" if names else "a change to the core"
+    print(f"Scenarios for {change}: {' '.join(paths) or 'none'}", flush=True)
+    return paths
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("goals", nargs="*", help="make targets, such as test or stage-testbed; others are ignored")
     parser.add_argument("--tiers", type=str.split, default=[], help="tiers to run instead of those of the targets")
     parser.add_argument("--only", type=str.split, default=[], help="folders and files to which the tests are limited")
+    parser.add_argument("--base", default="main", help="the tier ci has the scenarios of what differs from this commit")
     parser.add_argument("--pytest", nargs=argparse.REMAINDER, default=[], help="further options for pytest")
     args = parser.parse_args()
     tiers = args.tiers or sorted({tier for goal in args.goals for tier in TIERS.get(goal, ())}) or TIERS["test-all"]
     names = wanted(args.goals, tiers, args.only)
-    command = names, tiers, args.only, args.pytest
+    scenarios = _scenarios_in_ci(args.base) if "ci" in tiers and "long" not in tiers else []
+    command = names, tiers, args.only, args.pytest, scenarios
     record = passed_tests.open_record(command) if set(RESUMED) & set(args.goals) else None
     if earlier := record and passed_tests.earlier(record):
         print(f"Resuming after {len(earlier)} passed tests. To run them again, remove {record}.", flush=True)

@@ -36,6 +36,7 @@ jobs:
     timeout-minutes: 300 # the first run compiles Kubernetes
     env:
       TARGET: ${{ (github.event_name == 'pull_request' || (github.event_name == 'push' && github.ref_type == 'branch')) && 'test-ci' || 'test-all' }}
+      BASE: ${{ github.event.pull_request.base.sha || github.event.before }}
     steps:
       - uses: actions/checkout@v6
         with:
@@ -70,7 +71,7 @@ jobs:
         run: |
           sudo git config --system --add safe.directory '*'
           sudo env "PATH=$PATH" "XDG_CACHE_HOME=$HOME/.cache" HYPOTHESIS_PROFILE=ci MUSTER_PATIENCE=10 \
-            MUSTER_TESTBED_REQUIRED=1 MUSTER_INSTALLATION_REQUIRED=1 make "$TARGET"
+            MUSTER_TESTBED_REQUIRED=1 MUSTER_INSTALLATION_REQUIRED=1 make "$TARGET" BASE="$BASE"
       - if: failure()
         uses: actions/upload-artifact@v7
         with:
