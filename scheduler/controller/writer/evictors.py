@@ -20,7 +20,7 @@ import structlog
 from scheduler.common import faultpoint
 from scheduler.common.apiserver import backoffs, client, errors, paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.controller.writer import fenced_client, kubernetes_events
+from scheduler.controller.writer import failed_jobs, fenced_client, kubernetes_events
 from scheduler.core.gang import effects
 from scheduler.core.model import names
 from scheduler.inputs.objects import nodes, pods
@@ -48,6 +48,14 @@ UNDELAYED_REASONS = (effects.Eviction.TIME_LIMIT.value, effects.Eviction.RESERVE
 
 NON_REQUEUING_REASONS = frozenset(reason.value for reason in effects.Eviction if not reason.rule.requeues)
 
+CAPACITY_REASONS = frozenset(reason.value for reason in effects.Eviction if reason.rule.for_capacity)
+"""The evictions of healthy pods for the sake of others."""
+
+CUT_SHORT_MESSAGE = (
+    "Muster evicted a pod of this work queue after another had succeeded, so the pod is not replaced and its work may be "
+    "unfinished. Submit the Job again, and set its completions so that evicted pods are replaced."
+)
+
 type Condition = dict[str, str]
 type Suspend = Callable[[list[pods.Pod]], Awaitable[list[pods.Pod]]]
 """Suspends the job of some pods, and returns those that its controller has not deleted."""
@@ -74,6 +82,7 @@ class Evictor:
     max_grace_s: int = field(default=0, kw_only=True)
     may_suspend: Callable[[], bool] = field(default=lambda: False, kw_only=True)
     must_fail_its_job: Callable[[pods.Pod], bool] = field(default=lambda _: False, kw_only=True)
+    find_jobs_cut_short: Callable[[list[pods.Pod]], list[failed_jobs.Job]] = field(default=lambda _: [], kw_only=True)
     delay_replacements: Callable[[list[pods.Pod]], Awaitable[None]] | None = field(default=None, kw_only=True)
     _deletion_refusals: dict[str, str] = field(default_factory=dict, init=False)
 
@@ -189,6 +198,9 @@ class Evictor:
                 await self.api.run_concurrently(
                     self._set_eviction_condition(pod, eviction_condition) for pod in members if not pod.evicted
                 )
+                if (reason := eviction_condition["reason"]) in CAPACITY_REASONS:
+                    for job in self.find_jobs_cut_short(members):  # First, or the deletion would complete the job.
+                        await failed_jobs.fail(self.api, job, reason, CUT_SHORT_MESSAGE)
                 uncounted = self._pods_to_hide_from_job(members, eviction_condition)
                 if self.delay_replacements and uncounted:
                     await self.delay_replacements(uncounted)

@@ -464,6 +464,10 @@ class WorkloadOperator(GangOperator):
         """Return whether an evicted pod has its work submitted again, so that its controller `item` must not repeat it."""
         return False
 
+    def would_complete_without_pod(self, item: JsonObject, pod: pods.Pod) -> bool:
+        """Return whether the controller `item` would report success if this pod were evicted before its work is done."""
+        return False
+
     def replaces_terminating_pod(self, item: JsonObject, pod: pods.Pod) -> bool:
         """Return whether the controller `item` would replace its evicted pod while that is still terminating."""
         return False

@@ -88,6 +88,10 @@ def jobset(*roles, **spec):
         (job(**policy(FAIL, IGNORE)), Risk.FAILURE_RULE),
         (job(**policy(IGNORE | {"action": "FailJob"})), Risk.FAILURE_RULE),
         (job(**policy(IGNORE, FAIL)), Risk.NONE),
+        (
+            job(**policy(IGNORE | {"onPodConditions": [{"type": jobs.DISRUPTED, "status": "False"}]}, FAIL)),
+            Risk.FAILURE_RULE,
+        ),
         (job(backoffLimitPerIndex=1, **policy(FAIL | {"action": "FailIndex"})), Risk.NONE),
         (job(**DEADLINE), Risk.DEADLINE),
         (job({kueue.MAX_RUN_TIME: "60"}), Risk.RUN_TIME),

@@ -162,6 +162,24 @@ async def test_jobs_that_an_eviction_would_end_wait_for_their_quota_while_an_ord
 
 
 @pytest.mark.regression
+@pytest.mark.parametrize("succeeded", [0, 1])
+async def test_a_work_queue_without_a_quota_never_completes_without_the_work_of_an_evicted_pod(team, succeeded):
+    queue = {"parallelism": 2, "completions": None, "completionMode": "NonIndexed"}
+    async with sharing(team, 16) as owner:
+        await team.apply(work.job("train", 1) | {"spec": without_retries(team, work.job_spec(1), **queue)})
+        await running(team, "train", 2)
+        for pod in (await alive(team, "train"))[:succeeded]:
+            done = '{"status": {"phase": "Succeeded"}}'
+            team.kubectl("patch", "pod", pod["metadata"]["name"], "--subresource=status", "--patch", done)
+            team.kubectl("wait", "--for=jsonpath={.status.succeeded}=1", "job/train", "--timeout=60s")
+        await reclaim(team, owner, 2)
+        if succeeded:
+            team.kubectl("wait", "--for=condition=Failed", "job/train", "--timeout=60s")
+        else:
+            await running(team, "train", 2)
+
+
+@pytest.mark.regression
 async def test_a_hook_of_argo_cd_gets_no_condition_and_the_job_of_a_resubmitted_flow_fails(team):
     async with sharing(team, 16) as owner:
         hook = work.job("train-hook", 1, annotations={"argocd.argoproj.io/hook": "PreSync"})

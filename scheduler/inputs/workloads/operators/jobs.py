@@ -245,6 +245,11 @@ class Job(interfaces.WorkloadOperator):
     def must_fail_with_pod(self, item: JsonObject, pod: pods.Pod) -> bool:
         return pod.phase == "Running" and is_resubmitted(item)
 
+    def would_complete_without_pod(self, item: JsonObject, pod: pods.Pod) -> bool:
+        status = item.get("status") or {}
+        succeeded = status.get("succeeded") or (status.get("uncountedTerminatedPods") or {}).get("succeeded")
+        return pod.phase == "Running" and bool(succeeded) and is_work_queue(item.get("spec") or {})
+
     def replaces_terminating_pod(self, item: JsonObject, pod: pods.Pod) -> bool:
         spec = item.get("spec") or {}
         waits = "podFailurePolicy" in spec or spec.get("podReplacementPolicy") == "Failed"
@@ -412,7 +417,8 @@ def _matches(rule: JsonObject, exit_code: int) -> bool:
 
 
 def _disrupted(rule: JsonObject) -> bool:
-    return any(condition.get("type") == DISRUPTED for condition in rule.get("onPodConditions") or ())
+    patterns = rule.get("onPodConditions") or ()
+    return any(each.get("type") == DISRUPTED and (each.get("status") or "True") == "True" for each in patterns)
 
 
 def _with_places(podset: kueue.PodSet) -> kueue.PodSet:
