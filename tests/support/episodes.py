@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import yaml
 
 from tests.support import clocks, custom_resources, invariants, live, mock_clusters, steps
 
@@ -20,11 +19,12 @@ AFTER_S = 400.0
 """In which a new scheduler changes what it judges in another way."""
 
 QUOTAS = {"a": 16, "b": 24}
+"""The GPUs of the Tenants that the setting `quotas` creates. They may not borrow."""
 
 
 @dataclass(frozen=True)
 class Episode:
-    """A fleet, a scheduler and what happens; `settings` are those that differ from `SETTINGS`."""
+    """A fleet, a scheduler and what happens; `settings` are those that differ from the installed ones."""
 
     fleet: str
     steps: Sequence[steps.Step]
@@ -32,9 +32,6 @@ class Episode:
 
     def __str__(self) -> str:
         return "\n".join([f"{self.fleet}, {self.settings}", *map(str, self.steps)])
-
-
-SETTINGS: dict[str, Any] = {"queue": "skip", "preempt": "never", "patience_s": 0.0, "least_bandwidth": 0}
 
 
 def of(seed: int) -> Episode:
@@ -69,14 +66,9 @@ def shrink(episode: Episode, report: Callable[[Episode], None] = lambda _: None)
 @contextlib.asynccontextmanager
 async def running_cluster(folder: Path, fleet: str, given: dict[str, Any]) -> AsyncIterator[mock_clusters.MockCluster]:
     """Run a scheduler in a cluster where everybody is at work."""
-    settings = SETTINGS | given
+    settings = dict(given)
     quotas = QUOTAS if settings.pop("quotas", False) else {}
     owned = settings.pop("owned", False)
-    if quotas:
-        tenants = [{"name": name, "namespaces": ["*"], "nominal": count} for name, count in quotas.items()]
-        document = {"apiVersion": "muster.dev/v1alpha1", "kind": "Quotas", "spec": {"tenants": tenants}}
-        settings["quotas"] = str(folder / "quotas.yaml")
-        Path(settings["quotas"]).write_text(yaml.safe_dump(document))
     async with live.cluster(folder, fleet) as home:
         await custom_resources.install(home, custom_resources.SIGS, "PodGroup")
         if settings.pop("groups", False):
@@ -85,6 +77,9 @@ async def running_cluster(folder: Path, fleet: str, given: dict[str, Any]) -> As
             await home.create(live.template(f"gpus-{gpus}", gpus))
         cluster = mock_clusters.MockCluster(home, settings, quotas)
         cluster.install()
+        for name, count in quotas.items():
+            spec = {"namespaces": ["*"], "quotas": [{"nominal": count, "borrowingLimit": 0}]}
+            cluster.create("tenants.muster.dev", {"metadata": {"name": name}, "spec": spec})
         if owned:
             cluster.own_devices()
         working = asyncio.create_task(cluster.work())
@@ -126,7 +121,7 @@ async def _settled(cluster: mock_clusters.MockCluster) -> list[str]:
     wrong = list(invariants.faults(cluster))
     pods, records = invariants.seen(cluster), invariants.records(cluster)
     with_quota = invariants.quota_keepers(cluster)
-    keeps = cluster.settings["queue"] == "quick" and (invariants.kept_nodes(cluster) or with_quota)
+    keeps = cluster.effective_settings.queue == "quick" and (invariants.kept_nodes(cluster) or with_quota)
     places, keeper = invariants.places(cluster), invariants.keeper(cluster)
     await cluster.restart()
     await asyncio.sleep(AFTER_S)

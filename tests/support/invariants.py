@@ -142,7 +142,7 @@ def changed_records(
             or (before[name][:2] == after[name][:2] and "its devices are not published" in before[name][2])
         ):
             after = after | {name: before[name]}
-    for name in before.keys() & after.keys() if cluster.settings["queue"] == "fifo" else ():
+    for name in before.keys() & after.keys() if cluster.effective_settings.queue == "fifo" else ():
         if before[name][1] in LACKING and after[name][1] == "BehindInQueue":  # it was first once, and both are true
             after = after | {name: before[name]}
     return differences(before, after)
@@ -380,7 +380,7 @@ def _waits_in_vain(cluster: mock_clusters.MockCluster, waiting: list[Any]) -> It
         if running and records(cluster).get(record_of(cluster, gang), ("", ""))[1] == "DevicesNotPublished":
             continue  # it does not grow while nothing tells where its devices lie, and says so
         need = 1 if running else gang.least or len(wait)
-        if cluster.settings["queue"] == "fifo" and len(waiting) > 1:
+        if cluster.effective_settings.queue == "fifo" and len(waiting) > 1:
             continue
         if _leaves_quota(cluster, gang, len(wait), waiting):
             continue
@@ -393,8 +393,9 @@ def _waits_in_vain(cluster: mock_clusters.MockCluster, waiting: list[Any]) -> It
 def _leaves_quota(cluster: mock_clusters.MockCluster, gang: mock_clusters.Gang, count: int, waiting: list[Any]) -> bool:
     """Return whether so many pods of a gang would use up the quota of an earlier one that has waited too long."""
     # In the quick queue a gang is due by its expected run time, which only the scheduler knows.
-    said = cluster.settings["queue"] == "quick" and quota_keepers(cluster)
-    if not (cluster.settings["patience_s"] or said) or gang.tenant not in cluster.quotas:
+    said = cluster.effective_settings.queue == "quick" and quota_keepers(cluster)
+    has_deadline = bool(cluster.effective_settings.patience_s)
+    if not (has_deadline or said) or gang.tenant not in cluster.quotas:
         return False
     left, order = quota_left(cluster, gang.tenant), list(cluster.gangs)
     for other, wait, workers in waiting:

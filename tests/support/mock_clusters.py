@@ -104,6 +104,11 @@ class MockCluster:
 
         self.server._answer = fail_or  # type: ignore[method-assign]
 
+    @property
+    def effective_settings(self) -> config.Config:
+        """The settings of the next scheduler, with their defaults."""
+        return config.Config(**self.settings)
+
     def install(self) -> None:
         """Create what the chart has for the scheduler."""
         self.create("namespaces", {"metadata": {"name": config.Config().namespace}})

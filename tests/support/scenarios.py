@@ -50,7 +50,7 @@ def delay_deletion(cluster, gang, held=True):
 
 def run_preempting(folder, monkeypatch, nodes, play):
     async def live_through():
-        async with episodes.running_cluster(folder, f"hgx-h100={nodes}", {"preempt": "execute"}) as cluster:
+        async with episodes.running_cluster(folder, f"hgx-h100={nodes}", {}) as cluster:
             await play(cluster)
 
     mock_clusters.quiet_scheduler(monkeypatch)

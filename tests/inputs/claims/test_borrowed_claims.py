@@ -128,7 +128,7 @@ def test_a_pod_that_borrows_a_claim_leaves_alone_or_with_the_first(
         await asyncio.sleep(60)
         assert scenarios.running(cluster) == {"high", *staying}
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 def test_the_pods_of_a_job_share_a_claim_beside_their_own(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -131,7 +131,7 @@ def test_the_pods_of_a_claim_leave_unless_one_is_more_important(
         await asyncio.sleep(60)
         assert scenarios.running(cluster) == running
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize("guarded", "xy")
@@ -152,7 +152,7 @@ def test_the_budget_of_a_later_pod_protects_the_first(
         await asyncio.sleep(60)
         assert scenarios.running(cluster) == {"high", f"{guarded}-first", f"{guarded}-later"}
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 def test_a_pod_that_waits_for_a_newer_one_keeps_no_quota(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -166,7 +166,7 @@ def test_a_pod_that_waits_for_a_newer_one_keeps_no_quota(tmp_path: Path, monkeyp
         await asyncio.sleep(10)
         assert scenarios.running(cluster) == {"b", "old", "new"}
 
-    scenarios.run(tmp_path, monkeypatch, play, quotas=True)
+    scenarios.run(tmp_path, monkeypatch, play, quotas=True, preempt="never")
 
 
 @pytest.mark.parametrize("leads", [True, False], ids=["watched", "between-leaders"])
@@ -204,7 +204,7 @@ def test_an_heir_counts_for_its_tenant_and_is_notified_if_that_exceeds_the_quota
                 "series"
             )
 
-    monkeypatch.setattr(episodes, "QUOTAS", {"a": 4, "b": quota})
+    monkeypatch.setattr(episodes, "QUOTAS", {"a": 4, tenant: quota})
     scenarios.run(tmp_path, monkeypatch, play, quotas=True)
 
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 import pytest
 
 from tests.simulator import command_line
-from tests.support import episodes, live, mock_clusters, scenarios
+from tests.support import live, mock_clusters, scenarios
 from tests.testbed.embedded import controllers
 
 FLEET = "hgx-h100=3,dgx-a100=2@device-plugin"
@@ -96,7 +96,6 @@ def test_the_defaults_of_scheduler_and_simulator_give_the_same_placements(tmp_pa
         started.update(await run_live(cluster, jobs))
 
     with monkeypatch.context() as patch:
-        patch.setattr(episodes, "SETTINGS", {})
         scenarios.run(tmp_path, patch, play, FLEET)
     (tmp_path / "jobs.csv").write_text("\n".join(",".join(map(str, row)) for row in (Job._fields, *jobs)))
     monkeypatch.setattr("simulator.commands.replay.write", lambda *_: None)  # Plots would take most of the time.

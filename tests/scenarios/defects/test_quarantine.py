@@ -60,7 +60,7 @@ def test_a_gang_keeps_gpus_and_quota_and_is_tried_again_when_it_changes(tmp_path
         assert scenarios.running(cluster) == {"urgent"} and not sites.quarantined(cluster)
 
     inject(monkeypatch, reconcile, "reconcile_stage", has_odd_pod)
-    scenarios.run(tmp_path, monkeypatch, play, sites.FLEET, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, sites.FLEET)
 
 
 def test_the_decision_log_names_the_event_and_retries_become_rare(tmp_path, monkeypatch):

@@ -103,7 +103,7 @@ def test_nobody_is_preempted_without_budgets(tmp_path, monkeypatch):
         await asyncio.sleep(45)
         assert "urgent" in scenarios.running(cluster)
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.slow

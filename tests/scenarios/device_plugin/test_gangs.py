@@ -77,7 +77,7 @@ def test_a_preemptor_stays_gated_until_its_victims_are_gone(tmp_path, monkeypatc
         await asyncio.sleep(30)
         assert count_running(cluster, "vip") == 2 and all_gated(cluster, "low", 2)
 
-    scenarios.run(tmp_path, monkeypatch, play, fleet(2), preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, fleet(2))
 
 
 def test_nobody_is_preempted_for_gpus_that_are_unhealthy_or_of_others(tmp_path, monkeypatch):
@@ -93,7 +93,7 @@ def test_nobody_is_preempted_for_gpus_that_are_unhealthy_or_of_others(tmp_path, 
         await asyncio.sleep(60)
         assert all_gated(cluster, "vip", 1) and before.items() <= invariants.seen(cluster).items()
 
-    scenarios.run(tmp_path, monkeypatch, play, fleet(2), preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, fleet(2))
 
 
 def test_a_lost_pod_gets_its_place_back(tmp_path, monkeypatch):
@@ -165,7 +165,7 @@ def test_other_accelerators_and_slices_are_planned_whole(tmp_path, monkeypatch, 
         assert count_running(cluster, "vip") == 2 and count_running(cluster, "low") == 0
         assert scenarios.running_pods(cluster) >= {"theirs"}
 
-    scenarios.run(tmp_path, monkeypatch, play, fleet(2), preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, fleet(2))
 
 
 def test_a_launcher_waits_with_its_gang(tmp_path, monkeypatch):
@@ -191,7 +191,7 @@ def test_pods_that_ran_before_the_namespace_was_managed_are_counted_and_never_to
         await asyncio.sleep(60)
         assert all_gated(cluster, "vip", 1) and cluster.pods("earlier") == before
 
-    scenarios.run(tmp_path, monkeypatch, play, fleet(1), preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, fleet(1))
 
 
 def test_a_pool_that_is_scaled_to_zero_is_asked_for_nodes(tmp_path, monkeypatch):

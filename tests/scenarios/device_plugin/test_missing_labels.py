@@ -62,7 +62,7 @@ def test_an_absent_product_label_evicts_and_rejects_nothing(tmp_path, monkeypatc
         assert {seen(cluster, node)[0] for node in some} == {H100}
         assert reasons(cluster) & {"GangEvicted", "GangRejected", "NodeLabelsAbsent"} == {"NodeLabelsAbsent"}
 
-    scenarios.run(tmp_path, monkeypatch, play, fleet(4), preempt="execute", charge="blocked", queue="quick")
+    scenarios.run(tmp_path, monkeypatch, play, fleet(4), charge="blocked")
 
 
 @pytest.mark.parametrize("nodes", [fleet(4), "hgx-h100=4"])

@@ -56,7 +56,7 @@ def test_it_is_preempted_only_if_it_surely_may_be(tmp_path, monkeypatch, preempt
         await asyncio.sleep(120)
         assert scenarios.running(cluster) == {runs}
 
-    scenarios.run(tmp_path, monkeypatch, play, fleet(2), preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, fleet(2))
 
 
 @pytest.mark.parametrize(("limit", "runs"), [("5m", set()), ("two hours", {"train"})])
@@ -105,7 +105,7 @@ def test_a_typo_on_a_pod_without_devices_protects_its_gang(tmp_path, monkeypatch
         await asyncio.sleep(120)
         assert scenarios.running_pods(cluster) - {"train-1"} == {f"{runs}-0"}
 
-    scenarios.run(tmp_path, monkeypatch, play, "", preempt="execute", bind_pods=True)
+    scenarios.run(tmp_path, monkeypatch, play, "", bind_pods=True)
 
 
 @pytest.mark.parametrize("typo", [{names.TIME_LIMIT: "two hours"}, {names.MIN_MEMBER: "two"}])

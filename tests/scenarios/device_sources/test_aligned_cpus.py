@@ -180,7 +180,7 @@ def test_a_preemptor_waits_for_the_cpus_of_its_victim(tmp_path, monkeypatch):
         await asyncio.sleep(60)
         assert len(numas(cluster, "urgent")) == 1 and len(scenarios.running(cluster)) == 2
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 def test_single_cpus_are_near_the_gpu_with_or_without_a_constraint(tmp_path, monkeypatch):

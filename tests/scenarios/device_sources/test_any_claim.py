@@ -24,9 +24,7 @@ GPU, FUNCTION = exactly("gpu", NVIDIA), exactly("function", SRIOV)
 @pytest.fixture
 def play(tmp_path, monkeypatch):
     """Return a function that runs a scenario in a cluster that has Tenants and no nodes yet."""
-    return lambda scene, **settings: scenarios.run(
-        tmp_path, monkeypatch, scene, "", quotas=True, queue="quick", **settings
-    )
+    return lambda scene, **settings: scenarios.run(tmp_path, monkeypatch, scene, "", quotas=True, **settings)
 
 
 def gpus(**attributes):

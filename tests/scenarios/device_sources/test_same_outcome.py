@@ -108,4 +108,4 @@ def test_every_source_of_devices_gives_the_same_outcome(
         sources.allocated(cluster)
         scenarios.machine(cluster).check_invariants()
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")

@@ -20,7 +20,7 @@ import yaml
 from scheduler.core.model import names
 from scheduler.kubectl import cli
 from scheduler.kubectl.commands import calls
-from scheduler.programs.service import app, config
+from scheduler.programs.service import app
 from tests.scenarios.differential.job_controllers import INDEX
 from tests.support import clocks, episodes, fake_kueue, live, mock_clusters, transcripts
 from tests.testbed.fleet import nodes, presets
@@ -272,10 +272,9 @@ def run(folder, monkeypatch, guide, count, play, looks_ahead=False):
 
     monkeypatch.setattr(mock_clusters.MockCluster, "target", in_namespace)
     monkeypatch.setattr(clocks, "START", START)
-    defaults = {name: getattr(config.Config(), name) for name in episodes.SETTINGS}
 
     async def lived():
-        async with episodes.running_cluster(folder, "", defaults) as cluster:
+        async with episodes.running_cluster(folder, "", {}) as cluster:
             await installed(cluster)
 
     mock_clusters.quiet_scheduler(monkeypatch, looks_ahead)

@@ -112,7 +112,7 @@ def test_without_quotas_a_preempted_pod_gets_its_whole_grace_period(tmp_path, mo
         assert [pod["metadata"].get("deletionGracePeriodSeconds") for pod in cluster.pods("low")] == [3600, 3600]
 
     monkeypatch.setattr(live, "pod", slow)
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_the_log_of_a_leader_that_adopts_pods_on_one_plugin_node_passes_the_audit(tmp_path, monkeypatch):
@@ -171,7 +171,7 @@ def test_statuses_and_tools_leave_out_no_cause(tmp_path, monkeypatch):
         level, model = scoring.admit(loop, "p", policy)
         assert "level rakc;" in level and "model H1000; the models are H100-SXM5-80GB" in model
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_a_long_warning_arrives_whole():

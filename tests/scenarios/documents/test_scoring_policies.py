@@ -209,7 +209,7 @@ def test_a_preview_shows_what_a_wait_for_one_rack_gains(tmp_path, monkeypatch):
         assert found["before"]["meanCompletionS"] - found["after"]["meanCompletionS"] == pytest.approx(2600, abs=30)
         assert found["before"]["gpuHours"] - found["after"]["gpuHours"] == pytest.approx(40, abs=0.1)
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=6", queue="quick", least_bandwidth=60)
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=6")
 
 
 async def only_default(namespaces):

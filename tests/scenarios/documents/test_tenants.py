@@ -71,7 +71,7 @@ def test_the_later_of_two_equal_borrowers_preempts_for_its_half(tmp_path, monkey
         assert meters.get_sample_value("muster_evictions_total", {"reason": "FairSharing"}) == 2
         assert meters.get_sample_value("muster_tenant_borrowed_gpus", {"tenant": "b"}) == 16
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute", fair_share_after_s=100.0)
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", fair_share_after_s=100.0)
 
 
 @pytest.mark.regression
@@ -97,7 +97,7 @@ def test_gpus_that_come_back_are_kept_for_their_owner_across_a_restart(tmp_path,
         await asyncio.sleep(30)
         assert scenarios.running(cluster) == {"train"}
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="never")
 
 
 @pytest.mark.regression
@@ -112,7 +112,7 @@ def test_a_tenant_that_has_borrowed_nothing_is_not_told_that_it_has_borrowed_mor
         causes = scenarios.further(cluster, placement(cluster, "a2")["metadata"]["name"])
         assert "that parent tenant has unused quota" in causes and "borrowed more" not in causes
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="never")
 
 
 def test_past_use_decides_after_a_restart_and_the_status_reports_it(tmp_path, monkeypatch):
@@ -137,7 +137,7 @@ def test_past_use_decides_after_a_restart_and_the_status_reports_it(tmp_path, mo
         assert "" not in scenarios.nodes_of(cluster, "b3") and set(scenarios.nodes_of(cluster, "a2")) == {""}
         assert replays.replay(tmp_path / "log").difference is None
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1", audit_folder=str(tmp_path / "log"))
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1", audit_folder=str(tmp_path / "log"), preempt="never")
 
 
 def test_a_namespace_charges_only_tenants_that_list_it(tmp_path, monkeypatch):
@@ -170,7 +170,7 @@ def test_the_first_tenant_ends_invented_names_and_stops_nobody(tmp_path, monkeyp
         assert running(cluster) == {"team": 2} and set(cluster.made.values()) == {2}
         assert tenants.admit(loop, "second", tenants.KIND.read_object("second", {})) == []
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize("model", ["H100-SXM5-80GB", "NVIDIA-H100-80GB-HBM3"])

@@ -66,4 +66,4 @@ def test_ended_gangs_are_only_in_bounded_histories(tmp_path, monkeypatch, new_le
         holders = containers.holders(scheduler, keys, HISTORIES)
         assert not holders
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")

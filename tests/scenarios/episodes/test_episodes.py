@@ -1,6 +1,7 @@
 """A cluster that has settled stays as it is when the scheduler restarts, and all that it says is true."""
 
 import asyncio
+import dataclasses
 from pathlib import Path
 
 import pytest
@@ -227,9 +228,14 @@ KNOWN = {
 """Days on which something was wrong once."""
 
 
+FOUND_WITH = {"queue": "skip", "preempt": "never", "patience_s": 0.0, "least_bandwidth": 0}
+"""The known episodes are the fewest steps that showed their fault under these settings."""
+
+
+@pytest.mark.parametrize("settings", [{}, FOUND_WITH], ids=["installed", "as-found"])
 @pytest.mark.parametrize("episode", KNOWN.values(), ids=KNOWN)
-def test_what_was_wrong_once_is_well(episode: episodes.Episode) -> None:
-    assert not episodes.violations(episode)
+def test_what_was_wrong_once_is_well(episode: episodes.Episode, settings: dict) -> None:
+    assert not episodes.violations(dataclasses.replace(episode, settings=settings | episode.settings))
 
 
 @pytest.mark.parametrize("seed", [1, 2, 5, 749, 1001])
@@ -245,7 +251,7 @@ async def test_a_new_scheduler_lets_no_gang_grow_into_what_a_more_important_one_
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     mock_clusters.quiet_scheduler(monkeypatch)
-    async with episodes.running_cluster(tmp_path, "hgx-h100=2", {"preempt": "execute"}) as cluster:
+    async with episodes.running_cluster(tmp_path, "hgx-h100=2", {}) as cluster:
         for gang in (Gang("ends", "bare", 1, 8), Gang("elastic", "bare", 2, 8, least=1)):
             cluster.submit(gang)
             await asyncio.sleep(30)
@@ -268,7 +274,7 @@ async def test_a_gang_that_is_due_keeps_its_nodes_under_a_new_scheduler(
     The sweeps are of one template: the first is brief, and the second runs long.
     """
     mock_clusters.quiet_scheduler(monkeypatch)
-    async with episodes.running_cluster(tmp_path, "hgx-h100=2", {"queue": "quick"}) as cluster:
+    async with episodes.running_cluster(tmp_path, "hgx-h100=2", {}) as cluster:
         for name, gpus in ("runs", 8), ("sweep-1", 4), ("sweep-2", 4), ("older", 8):
             cluster.submit(Gang(name, "job", 1, gpus))
             await asyncio.sleep(10)
@@ -292,7 +298,7 @@ async def test_nobody_leaves_for_bare_pods_whose_node_is_gone(
     least: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     mock_clusters.quiet_scheduler(monkeypatch)
-    async with episodes.running_cluster(tmp_path, "hgx-h100=3", {"preempt": "execute"}) as cluster:
+    async with episodes.running_cluster(tmp_path, "hgx-h100=3", {}) as cluster:
         for gang in (Gang("vip", "bare", 2, 8, 1000, least=least), Gang("low", "bare", 1, 8)):
             cluster.submit(gang)
             await asyncio.sleep(30)
@@ -327,7 +333,7 @@ async def test_devices_in_place_of_a_lost_node_are_not_kept_for_ever(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     mock_clusters.quiet_scheduler(monkeypatch)
-    async with episodes.running_cluster(tmp_path, "hgx-h100=3", {"preempt": "execute"}) as cluster:
+    async with episodes.running_cluster(tmp_path, "hgx-h100=3", {}) as cluster:
         for gang in (Gang("vip", "owned", 2, 8, 1000, least=1), Gang("low", "job", 1, 8)):
             cluster.submit(gang)
             await asyncio.sleep(30)

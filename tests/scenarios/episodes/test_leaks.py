@@ -72,7 +72,7 @@ def test_nothing_grows_with_the_gangs_and_nodes_that_have_gone(tmp_path, monkeyp
         assert standby.live and following.cancel()
         await asyncio.gather(following, return_exceptions=True)
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute", queue="quick")
+    scenarios.run(tmp_path, monkeypatch, play)
     assert counts[-1]["ControlLoop.tracked"] == 2
     sizes = {holder: [each[holder] for each in counts] for holder in counts[-1]}
     growing = [f"{holder}: {own}" for holder, own in sizes.items() if all(a < b for a, b in itertools.pairwise(own))]

@@ -96,7 +96,7 @@ def test_nobody_is_evicted_for_a_successor_whose_node_is_about_to_be_free(
         await asyncio.sleep(100)
         assert running_pods(cluster) == {"next", "b", "low-0"}
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 def test_one_of_two_gangs_with_volumes_leaves_for_the_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

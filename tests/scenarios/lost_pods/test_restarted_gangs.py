@@ -20,7 +20,7 @@ type Live = Callable[[Callable[[mock_clusters.MockCluster], Awaitable[None]]], N
 
 @pytest.fixture
 def lived(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Live:
-    return lambda play: scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    return lambda play: scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 async def apply_jobset(

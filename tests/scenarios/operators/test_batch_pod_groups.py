@@ -175,7 +175,7 @@ def test_linked_pod_groups_are_one_gang_and_have_to_agree(kind: str) -> None:
 
 @pytest.fixture
 def lived(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Play:
-    return lambda play, nodes: scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={nodes}", preempt="execute")
+    return lambda play, nodes: scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={nodes}")
 
 
 @pytest.mark.parametrize("kind", [VOLCANO, KAI])
@@ -647,7 +647,7 @@ def test_what_is_non_preemptible_in_the_words_of_kai_borrows_nothing(
         await asyncio.sleep(60)
         assert [started(cluster, name) for name in ("low", "second")] == ["l", "ss"]
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute", queue=queue, patience_s=60.0)
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", queue=queue, patience_s=60.0)
 
 
 def with_levels(kind: str, level: str, least: int = 4) -> JsonDict:

@@ -57,7 +57,7 @@ def test_a_gang_stays_until_its_cooldown_ends(
         await asyncio.sleep(90)
         assert started(cluster, "a") == "aa"
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_a_cooldown_that_is_no_time_protects_nobody_and_is_named(
@@ -70,7 +70,7 @@ def test_a_cooldown_that_is_no_time_protects_nobody_and_is_named(
         await asyncio.sleep(60)
         assert started(cluster, "a") and f"{volcano.COOLDOWN} is not read" in said(cluster)
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize("key", ["sla-waiting-time", "volcano.sh/sla-waiting-time", "volcano.sh/jdb-min-available"])
@@ -136,4 +136,4 @@ def test_the_owner_of_a_quota_learns_which_borrower_stays(
         assert phase == "Waiting"
         assert ("cannot preempt workloads during their minimum runtime: Job default/" in text) == named
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute", min_runtime="1h")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", min_runtime="1h")

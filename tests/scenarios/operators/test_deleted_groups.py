@@ -74,7 +74,7 @@ def test_what_kept_the_pods_from_eviction_still_does(
         await asyncio.sleep(60)
         assert (started(cluster), running(cluster, "other")) == (("a", 0) if stays else ("", 1))
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]", '{"spec": 1}', '{"labels": {"muster.dev/tenant": [1]}}'])

@@ -18,7 +18,7 @@ __all__ = ["both_ways"]  # fixtures
 async def mock_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[mock_clusters.MockCluster]:
     """Three nodes, of which the Job `other` fills one."""
     mock_clusters.quiet_scheduler(monkeypatch)
-    async with episodes.running_cluster(tmp_path, "hgx-h100=3", {"preempt": "execute"}) as mock_cluster:
+    async with episodes.running_cluster(tmp_path, "hgx-h100=3", {}) as mock_cluster:
         await job(mock_cluster, "other", priority=9)
         yield mock_cluster
 

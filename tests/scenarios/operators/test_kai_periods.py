@@ -39,7 +39,7 @@ def test_nobody_is_evicted_before_the_delay_ends(
         await asyncio.sleep(120)
         assert started(cluster) == "a"
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")
 
 
 @pytest.mark.parametrize(("period", "wanted"), [("-1s", "a"), ("1h", "a"), ("1s", "")])
@@ -101,7 +101,7 @@ def test_the_delay_of_an_owner_holds(tmp_path: Path, monkeypatch: pytest.MonkeyP
         assert running(cluster, "train")
 
     _annotate(monkeypatch, "jobs.batch", {kai.DELAY_KEY: "5m"})
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")
 
 
 @pytest.mark.parametrize("tie", ["level", "affinity"])

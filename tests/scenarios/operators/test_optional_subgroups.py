@@ -108,7 +108,7 @@ def test_an_important_gang_takes_no_subgroup_below_its_minimum(tmp_path: Path, m
         await asyncio.sleep(90)
         assert started(cluster, "urgent") == "u" and started(cluster) in ("", "aa", "bb")
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 def test_subgroups_join_whole_and_leave_without_the_others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -137,7 +137,7 @@ def test_subgroups_join_whole_and_leave_without_the_others(tmp_path: Path, monke
         await asyncio.sleep(60)
         assert started(cluster) == "bbcc"
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 def test_a_pod_without_devices_does_not_make_its_subgroup_needed(

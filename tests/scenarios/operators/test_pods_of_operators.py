@@ -85,4 +85,4 @@ def test_pods_run_on_while_their_head_moves_up_and_back(
         ranks = {pod["metadata"]["annotations"].get(names.PLANNED_RANK) for pod in cluster.pods("g")}
         assert ranks - {None} == set(map(str, range(nodes)))
 
-    scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={nodes}", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={nodes}")

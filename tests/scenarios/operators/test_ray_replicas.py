@@ -135,7 +135,7 @@ def test_replicas_come_and_go_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         await create(cluster, "c0", "c1")
         assert started(cluster) in ("bbh", "cch")
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 @pytest.mark.parametrize("least", [1, 3])
@@ -153,7 +153,7 @@ def test_a_cluster_gives_up_a_replica_above_its_sum(
         await asyncio.sleep(60)
         assert started(cluster) in ("aah", "bbh") and running(cluster, "urgent")
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=5", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=5")
 
 
 @pytest.mark.parametrize("half", ["a", "c"])
@@ -175,7 +175,7 @@ def test_half_a_replica_that_an_earlier_release_has_started_leaves_before_a_whol
         await asyncio.sleep(60)
         assert started(cluster) == "bbh" and running(cluster, "urgent")
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 @pytest.mark.parametrize(("pods", "stay"), [("h a0 a1", "h"), ("h s0 a0 a1", "hs")])
@@ -192,4 +192,4 @@ def test_the_last_replica_leaves_before_the_head(
         await asyncio.sleep(60)
         assert started(cluster) == stay and running(cluster, "urgent")
 
-    scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={len(pods.split())}", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={len(pods.split())}")

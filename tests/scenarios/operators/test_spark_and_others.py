@@ -385,7 +385,7 @@ def test_a_master_keeps_its_gate_while_it_would_displace_a_more_important_group(
         await asyncio.sleep(20)
         assert ungated(cluster) == ["x-0", "x-head"]
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 def test_a_more_important_group_that_need_not_leave_keeps_no_gang_from_evicting_others(tmp_path, monkeypatch):
@@ -398,7 +398,7 @@ def test_a_more_important_group_that_need_not_leave_keeps_no_gang_from_evicting_
         await asyncio.sleep(60)
         assert ungated(cluster) == ["a", "b", "x-0", "x-head"]
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize(("own", "other", "waits"), [(50, 100, True), (1, 200, False)])
@@ -414,7 +414,7 @@ def test_a_master_waits_if_kube_scheduler_would_spare_another_pod_rather_than_th
         await asyncio.sleep(60)
         assert ("x-head" not in ungated(cluster)) == waits
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 def test_a_group_is_told_that_its_priority_evicts_no_pods_without_devices(tmp_path, monkeypatch):
@@ -425,7 +425,7 @@ def test_a_group_is_told_that_its_priority_evicts_no_pods_without_devices(tmp_pa
         await important_group(cluster, 50)
         assert "set a priorityClassName on the pods too" in message(cluster, "group-g")
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize(("api", "warned"), [("batch.volcano.sh/v1alpha1", False), ("example.com/v1", True)])

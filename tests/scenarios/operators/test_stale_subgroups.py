@@ -69,7 +69,7 @@ def test_the_rest_leaves_once_a_gang_waits(tmp_path: Path, monkeypatch: pytest.M
         await asyncio.sleep(60)
         assert started(cluster) == ("aabb" if recreated else "aa")
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 @pytest.mark.parametrize(
@@ -92,7 +92,7 @@ def test_the_rest_stays_in_its_grace_period_or_if_it_is_needed_or_protected(
         await asyncio.sleep(after_s)
         assert started(cluster) == "aab"
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 @pytest.mark.parametrize(("preempt", "size", "priority"), [("offer", 1, 0), ("execute", 1, -1), ("execute", 2, 0)])
@@ -125,7 +125,7 @@ def test_the_reason_outlasts_that_of_the_eviction_api(tmp_path: Path, monkeypatc
         await asyncio.sleep(200)
         assert [(pod.disrupted, pod.evicted) for pod in seen] == [(task_minimums.STALE, "")]
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 @pytest.mark.parametrize(
@@ -150,4 +150,4 @@ def test_two_subgroups_leave_for_a_gang_that_needs_both(tmp_path: Path, monkeypa
         await asyncio.sleep(400)
         assert (started(cluster), running(cluster, "next")) == ("aa", 2)
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=6", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=6")

@@ -242,7 +242,7 @@ def test_evicted_pods_that_nobody_makes_anew_are_promised_no_successor_and_no_st
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, size: int
 ) -> None:
     async def lived() -> None:
-        async with episodes.running_cluster(tmp_path, "hgx-h100=1", {"preempt": "execute"}) as cluster:
+        async with episodes.running_cluster(tmp_path, "hgx-h100=1", {}) as cluster:
             await submit(cluster, Gang("past", "job", 1, 8))
             steps.take(cluster, ("succeed", "past"))
             await submit(cluster, Gang("low", "bare", size, 4))

@@ -26,7 +26,7 @@ def _bound(cluster, gang):
 
 def test_a_gang_that_grows_evicts_another_pod(tmp_path, monkeypatch):
     async def live_through():
-        async with episodes.running_cluster(tmp_path, "hgx-h100=4", {"preempt": "execute"}) as cluster:
+        async with episodes.running_cluster(tmp_path, "hgx-h100=4", {}) as cluster:
             await _contest(cluster)
             return _bound(cluster, "grows"), _bound(cluster, "job")
 
@@ -36,7 +36,7 @@ def test_a_gang_that_grows_evicts_another_pod(tmp_path, monkeypatch):
 
 def test_the_gang_of_the_pod_waits_for_no_capacity(tmp_path, monkeypatch):
     async def live_through():
-        async with episodes.running_cluster(tmp_path, "hgx-h100=4", {"preempt": "execute"}) as cluster:
+        async with episodes.running_cluster(tmp_path, "hgx-h100=4", {}) as cluster:
             await _contest(cluster)
             return invariants.records(cluster)["gang-hangs"]
 

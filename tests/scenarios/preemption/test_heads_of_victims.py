@@ -37,7 +37,7 @@ def lived(tmp_path, monkeypatch):
             await cluster.restart()
             await play(cluster, *sorted(node["metadata"]["name"] for node in cluster.of("nodes")))
 
-        scenarios.run(tmp_path, monkeypatch, with_quotas, f"hgx-h100={nodes}", preempt="execute")
+        scenarios.run(tmp_path, monkeypatch, with_quotas, f"hgx-h100={nodes}")
 
     return live_with
 

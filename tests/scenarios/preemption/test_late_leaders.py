@@ -42,4 +42,4 @@ def test_a_late_leader_keeps_its_rank_and_leaves_last(
         await asyncio.sleep(60)
         assert started(cluster) == "eem" and ranks(cluster) == {"e-0": "0", "e-2": "1", "m": "2"}
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")

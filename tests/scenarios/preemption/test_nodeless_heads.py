@@ -39,7 +39,7 @@ def test_nobody_leaves_and_the_head_shows_to_autoscalers(tmp_path, monkeypatch, 
         assert running_pods(cluster) == {"y-0", "low-0"} and not is_gated(cluster, f"{gang}-head")
         assert f"pod {gang}-head, which needs no devices; preemption would" in message(cluster, f"gang-{gang}")
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 async def queue_with_head(cluster):
@@ -60,7 +60,7 @@ def test_a_restart_leaves_the_gate_on_a_head_that_has_capacity(tmp_path, monkeyp
         await asyncio.sleep(60)
         assert is_gated(cluster, "x-head")
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_a_gang_whose_head_was_refused_for_a_while_starts_before_a_later_one(tmp_path, monkeypatch):
@@ -86,7 +86,7 @@ def test_a_gang_whose_head_was_refused_for_a_while_starts_before_a_later_one(tmp
         await asyncio.sleep(60)
         assert running_pods(cluster) == {"x-head", "x-0", "x-1"}
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize("gates", [[], [{"name": names.GATE}]])
@@ -101,7 +101,7 @@ def test_a_gang_takes_no_free_gpus_without_its_head_also_after_a_restart(tmp_pat
         await asyncio.sleep(60)
         assert running_pods(cluster) == {"low-0"}
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 BESIDE_CACHE = {"labelSelector": {"matchLabels": {"gang": "cache"}}, "topologyKey": "kubernetes.io/hostname"}
@@ -133,7 +133,7 @@ def test_nobody_leaves_for_a_head_whose_affinity_finds_no_pod(tmp_path, monkeypa
         await asyncio.sleep(60)
         assert ("low-0" in running_pods(cluster)) != cached
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")
 
 
 @pytest.mark.parametrize(("cpu", "evicts"), [(210, False), (150, True)])
@@ -146,7 +146,7 @@ def test_nobody_leaves_for_a_head_that_fits_only_without_its_worker(tmp_path, mo
         await asyncio.sleep(60)
         assert ("low-0" in running_pods(cluster)) != evicts
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")
 
 
 def test_a_gang_keeps_its_gpus_while_its_large_head_is_being_bound(tmp_path, monkeypatch):
@@ -168,7 +168,7 @@ def test_a_gang_keeps_its_gpus_while_its_large_head_is_being_bound(tmp_path, mon
         await asyncio.sleep(20)
         assert "x-0" in running_pods(cluster)
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 async def with_launcher(cluster, gang, **spec):
@@ -206,7 +206,7 @@ def test_a_gang_that_may_evict_waits_for_the_cpu_that_its_launcher_takes(tmp_pat
         await with_launcher(cluster, "x")
         assert running_pods(cluster) == {"x-head", "x-0", "x-1"}
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 def test_a_gang_that_less_important_ones_overtake_is_told_for_how_long(tmp_path, monkeypatch):
@@ -220,7 +220,7 @@ def test_a_gang_that_less_important_ones_overtake_is_told_for_how_long(tmp_path,
         await asyncio.sleep(60)
         assert "reserve nodes for it once it has waited for 4 h" in further(cluster, "gang-x")
 
-    scenarios.run(tmp_path, monkeypatch, play, queue="quick")
+    scenarios.run(tmp_path, monkeypatch, play, preempt="never")
 
 
 def test_a_gang_leaves_whole_for_the_cpu_of_its_head_alone(tmp_path, monkeypatch):
@@ -235,7 +235,7 @@ def test_a_gang_leaves_whole_for_the_cpu_of_its_head_alone(tmp_path, monkeypatch
         await asyncio.sleep(60)
         assert running_pods(cluster) == {"small-head", "small-0", "x-0", "x-1"}
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize("order", [1, -1])
@@ -253,7 +253,7 @@ def test_the_least_important_gang_whose_head_is_in_the_way_leaves_alone(tmp_path
         await asyncio.sleep(60)
         assert running_pods(cluster) == {"mid-head", "mid-0", "bymid-0", "bylow-0", "x-0"}
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_an_elastic_gang_only_shrinks_beside_a_gang_that_leaves_for_its_head(tmp_path, monkeypatch):
@@ -271,7 +271,7 @@ def test_an_elastic_gang_only_shrinks_beside_a_gang_that_leaves_for_its_head(tmp
         await asyncio.sleep(60)
         assert running_pods(cluster) == {"e-0", "e-1", "e-2", "x-0"}
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_no_gang_leaves_for_cpu_that_less_important_pods_have(tmp_path, monkeypatch):
@@ -286,4 +286,4 @@ def test_no_gang_leaves_for_cpu_that_less_important_pods_have(tmp_path, monkeypa
             "low-0" not in running_pods(cluster) and "mid-0" in running_pods(cluster) and not is_gated(cluster, "x-0")
         )
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)

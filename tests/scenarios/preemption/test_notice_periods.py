@@ -51,7 +51,7 @@ def test_all_pods_get_notice_and_a_checkpoint_ends_it(tmp_path, monkeypatch, fai
         await asyncio.sleep(45)
         assert scenarios.running(cluster) == {"high"}
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 def test_neither_a_failover_nor_an_edit_prolongs_a_notice(tmp_path, monkeypatch):
@@ -67,7 +67,7 @@ def test_neither_a_failover_nor_an_edit_prolongs_a_notice(tmp_path, monkeypatch)
         await asyncio.sleep(10)
         assert scenarios.count_running(cluster, "low") == 0
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize("failover", [False, True])
@@ -87,7 +87,7 @@ def test_a_notice_is_withdrawn_when_the_preemptor_is_deleted(tmp_path, monkeypat
         await asyncio.sleep(300)
         assert scenarios.count_running(cluster, "low") == cluster.made["low"] == 2
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.regression
@@ -120,7 +120,7 @@ def test_an_owner_that_gives_up_after_two_minutes_starts_on_a_retry(
                 await asyncio.sleep(retry_delay_s / 2)
         assert scenarios.running(cluster) == {f"try-{tries}"}
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute", charge="blocked")
+    scenarios.run(tmp_path, monkeypatch, play, charge="blocked")
 
 
 def test_the_notice_of_a_time_limit_comes_early(tmp_path, monkeypatch):

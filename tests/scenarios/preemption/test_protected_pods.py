@@ -18,7 +18,7 @@ WORDS = "on some pods protects the minimum pods of their gang and all earlier ra
 
 @pytest.fixture
 def lived(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Play:
-    return lambda play, nodes: scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={nodes}", preempt="execute")
+    return lambda play, nodes: scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={nodes}")
 
 
 async def start(
@@ -74,7 +74,7 @@ def test_other_marks_protect_the_whole_gang(
         await asyncio.sleep(60)
         assert started(cluster) == "abcd" and "(they are not preemptible)" in said(cluster)
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 @pytest.mark.parametrize(("workers", "size"), [("xya", 1), ("xyabc", 1), ("xyabc", 3)])
@@ -141,7 +141,7 @@ def test_they_leave_for_the_pod_that_a_running_gang_lacks(
         await asyncio.sleep(100)
         assert started(cluster) == "acd" and running(cluster, "urgent") == (2 if lost else 3)
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=6", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=6")
 
 
 @pytest.mark.parametrize(("tenant", "size", "stay"), [("b", 1, "acd"), ("b", 3, ""), ("a", 1, "acd")])
@@ -159,4 +159,4 @@ def test_they_give_back_quota(
         await asyncio.sleep(60)
         assert started(cluster) == stay and running(cluster, "urgent") == size
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")

@@ -171,7 +171,7 @@ def test_a_launcher_gets_the_cpus_of_a_gang_past_its_soft_limit(tmp_path, monkey
         await submit(arriving, priority)
         assert scenarios.count_running(cluster, "bystander") == bystander
 
-    scenarios.run(tmp_path, monkeypatch, play, "", queue="quick", preempt="execute", bind_pods=True)
+    scenarios.run(tmp_path, monkeypatch, play, "", bind_pods=True)
 
 
 def test_a_borrower_returns_after_a_rollout_that_cannot_proceed_without_its_quota():

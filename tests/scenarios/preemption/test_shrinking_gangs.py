@@ -137,4 +137,4 @@ def test_a_gang_does_not_grow_into_what_it_has_given_up_when_the_leader_changes(
         await asyncio.sleep(20)
         assert running(cluster, "low") == staying and len(running(cluster, "high")) == 2
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=5", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=5")

@@ -34,7 +34,7 @@ def test_nothing_is_kept_for_a_victim_that_a_finalizer_keeps(tmp_path: Path, mon
         await asyncio.sleep(10)
         assert running_names(cluster) == ["next"]
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize("owner", ["", "ReplicaSet"])
@@ -52,7 +52,7 @@ def test_a_victim_that_will_not_come_back_keeps_no_node_while_it_ends(tmp_path, 
         await asyncio.sleep(5)
         assert "next" in running_names(cluster)
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize(("grace_s", "asks_at"), [(90, 110), (600, 50)])
@@ -77,7 +77,7 @@ def test_no_node_is_asked_for_that_would_come_after_the_victim_has_ended(
         assert asks(cluster)
 
     monkeypatch.setattr(mock_clusters, "END_S", 3600.0)
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.fixture
@@ -111,7 +111,7 @@ def test_a_victim_stays_beside_a_waiting_gang_that_would_not_fit_without_it(tmp_
         await asyncio.sleep(120)
         assert running_names(cluster) == ["top", "victim"]
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize("needed", [False, True])
@@ -138,4 +138,4 @@ def test_a_victim_that_can_not_be_deleted_is_named_and_stays_once_nobody_needs_i
         await asyncio.sleep(60)
         assert "victim" not in running_names(cluster) and ("next" in running_names(cluster)) != needed
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")

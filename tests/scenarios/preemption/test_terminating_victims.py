@@ -61,7 +61,7 @@ def test_a_gang_starts_whole_when_its_victim_has_ended(
         await asyncio.sleep(10)
         assert running_pods(cluster) == {"a", "b"}
 
-    scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={nodes}", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, f"hgx-h100={nodes}")
 
 
 def test_a_victim_that_hangs_keeps_a_gang_off_its_node_only(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -85,7 +85,7 @@ def test_a_victim_that_hangs_keeps_a_gang_off_its_node_only(tmp_path: Path, monk
             pod["spec"]["nodeName"] for pod in cluster.pods("web")
         }
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 def test_a_victim_that_has_nothing_of_a_pod_is_not_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -101,7 +101,7 @@ def test_a_victim_that_has_nothing_of_a_pod_is_not_waited_for(tmp_path: Path, mo
         await asyncio.sleep(30)
         assert running_pods(cluster) == {"a"}
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 def test_a_gang_waits_for_the_pod_slot_of_its_victim(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -123,7 +123,7 @@ def test_a_gang_waits_for_the_pod_slot_of_its_victim(tmp_path: Path, monkeypatch
         await asyncio.sleep(10)
         assert running_pods(cluster) == {"a", "b"}
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 @pytest.mark.parametrize("case", ["spare", "no spare", "victim is due", "rival"])
@@ -219,7 +219,7 @@ def test_a_preemptor_does_not_exchange_its_devices_for_others_of_the_same_victim
         await asyncio.sleep(10)
         assert running_pods(cluster) == {"a", "low-a"}
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")
 
 
 def test_a_preemptor_keeps_its_devices_if_the_free_ones_would_go_to_another_gang(
@@ -239,4 +239,4 @@ def test_a_preemptor_keeps_its_devices_if_the_free_ones_would_go_to_another_gang
         await asyncio.sleep(60)
         assert running_pods(cluster) == {"a", "b"}
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")

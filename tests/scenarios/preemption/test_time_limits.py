@@ -92,7 +92,7 @@ def test_a_higher_priority_waits_for_the_minimum_runtime_and_reports_it(tmp_path
         await asyncio.sleep(300)
         assert cluster.pods("high")[0]["metadata"]["uid"] in holders
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute", min_runtime="5m")
+    scenarios.run(tmp_path, monkeypatch, play, min_runtime="5m")
 
 
 def test_two_jobs_past_their_soft_limit_do_not_take_turns(tmp_path, monkeypatch):

@@ -115,7 +115,7 @@ def test_segments_join_one_by_one_and_a_lost_pod_comes_back_without_them(
         await asyncio.sleep(30)
         assert placed(cluster) == ["ab", "dx", "ef"]
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
 @pytest.mark.slow

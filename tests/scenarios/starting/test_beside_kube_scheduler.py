@@ -21,7 +21,6 @@ async def shared_nodes(
     folder: Path, monkeypatch: pytest.MonkeyPatch, fleet: str = "hgx-h100=2", has_fence: bool = True
 ) -> AsyncIterator[tuple[MockCluster, RivalScheduler]]:
     mock_clusters.quiet_scheduler(monkeypatch)
-    monkeypatch.setattr(episodes, "SETTINGS", {})
     async with episodes.running_cluster(folder, fleet, {}) as cluster:
         if has_fence:
             rival_schedulers.install_fence(cluster)

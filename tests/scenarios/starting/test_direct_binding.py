@@ -31,7 +31,7 @@ async def cluster(tmp_path, monkeypatch, fleet):
     """Three nodes with 10 CPUs each."""
     mock_clusters.quiet_scheduler(monkeypatch)
     direct_binding.name_muster(monkeypatch)
-    async with episodes.running_cluster(tmp_path, fleet, {"preempt": "execute"}) as cluster:
+    async with episodes.running_cluster(tmp_path, fleet, {}) as cluster:
         for name in nodes(cluster):
             cluster.patch("nodes", name, {"status": {"allocatable": {"cpu": "10"}}}, "status")
         await asyncio.sleep(1)

@@ -68,7 +68,7 @@ def test_a_fellow_that_cannot_come_does_not_count(tmp_path: Path, monkeypatch: p
         assert node_of(cluster, "first") == other
         assert cluster.pods(home)
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_the_first_pod_evicts_nobody_for_a_fellow(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -81,7 +81,7 @@ def test_the_first_pod_evicts_nobody_for_a_fellow(tmp_path: Path, monkeypatch: p
         assert node_of(cluster, "first") == other
         assert cluster.pods(home)
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 @pytest.mark.parametrize("both", [False, True])

@@ -51,4 +51,4 @@ def test_a_gang_that_evicts_gets_separate_gpus_too(tmp_path, monkeypatch):
         await asyncio.sleep(60)
         assert len({pod["metadata"]["annotations"][names.PLANNED_DEVICES] for pod in cluster.pods("g")}) == 3
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)

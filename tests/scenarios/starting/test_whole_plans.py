@@ -27,7 +27,7 @@ in_both_ways = pytest.mark.parametrize("way", [NAMED, GATED], ids=["named", "gat
 async def cluster(tmp_path, monkeypatch):
     """A cluster without nodes, whose kube-scheduler is silent about pods without a pin."""
     mock_clusters.quiet_scheduler(monkeypatch)
-    async with episodes.running_cluster(tmp_path, "", {"preempt": "execute", "bind_pods": True}) as cluster:
+    async with episodes.running_cluster(tmp_path, "", {"bind_pods": True}) as cluster:
         monkeypatch.setattr(type(cluster.server.controllers), "_mark_unschedulable", lambda *_: None)
         cluster.create("storageclasses.storage.k8s.io", {"metadata": {"name": "disks"}, **mixed_cases.DISKS})
         yield cluster

@@ -53,4 +53,4 @@ def test_pods_are_named_only_if_moving_them_starts_the_gang(tmp_path, monkeypatc
         await asyncio.sleep(60)
         assert scenarios.count_running(cluster, "finetune") == 3
 
-    scenarios.run(tmp_path, monkeypatch, play, "", preempt="execute", bind_pods=True)
+    scenarios.run(tmp_path, monkeypatch, play, "", bind_pods=True)

@@ -7,10 +7,9 @@ import pytest
 
 from scheduler.core.model import levels
 from scheduler.core.model.machine_models import catalog
-from scheduler.programs.service import config
 from tests.inputs.claims.link_claims import ISLAND
 from tests.scenarios.device_sources import sources
-from tests.support import episodes, live, scenarios
+from tests.support import live, scenarios
 from tests.support.mock_clusters import MockCluster
 
 TEMPLATES, SLICES = "resourceclaimtemplates.resource.k8s.io", "resourceslices.resource.k8s.io"
@@ -83,8 +82,7 @@ def test_a_pod_that_waits_for_nvlink_is_not_told_that_no_node_has_room(tmp_path,
         text = await told(cluster, live.pod("pair", claim=claim(cluster, "two-gpus", 2), expected_seconds="86400"))
         assert text.startswith("Muster is keeping this pod waiting for a faster") and "could start now" in text, text
 
-    defaults = {name: getattr(config.Config(), name) for name in episodes.SETTINGS}
-    scenarios.run(tmp_path, monkeypatch, play, "a100-pcie-pairs=1", **defaults)
+    scenarios.run(tmp_path, monkeypatch, play, "a100-pcie-pairs=1")
 
 
 @pytest.mark.parametrize("resource", ["rdma/rdma_shared_device_a", "nvidia.com/hostdev"])

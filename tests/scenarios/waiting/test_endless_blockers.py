@@ -63,7 +63,7 @@ def test_an_owners_gpus_are_lent_to_jobs_while_a_service_blocks_it(tmp_path, mon
         await asyncio.sleep(20)
         assert scenarios.running(cluster) == {"train"}
 
-    scenarios.run(tmp_path, monkeypatch, play, fleet(8), queue="quick")
+    scenarios.run(tmp_path, monkeypatch, play, fleet(8))
 
 
 def test_a_service_scales_up_beside_a_starving_job_that_services_block(tmp_path, monkeypatch):
@@ -82,7 +82,7 @@ def test_a_service_scales_up_beside_a_starving_job_that_services_block(tmp_path,
         await asyncio.sleep(100)
         assert scenarios.running(cluster) == {"train"}
 
-    scenarios.run(tmp_path, monkeypatch, play, fleet(3), queue="quick")
+    scenarios.run(tmp_path, monkeypatch, play, fleet(3))
 
 
 @pytest.mark.parametrize("failover", [False, True])
@@ -104,4 +104,4 @@ def test_a_workload_that_was_evicted_as_idle_reserves_nothing(tmp_path, monkeypa
         assert scenarios.running(cluster) == {"next", "more"}
 
     settings = {"prometheus": "http://127.0.0.1:9", "idle_after": "1m", "idle_startup": "30s"}
-    scenarios.run(tmp_path, monkeypatch, play, fleet(8), queue="quick", **settings)
+    scenarios.run(tmp_path, monkeypatch, play, fleet(8), **settings)

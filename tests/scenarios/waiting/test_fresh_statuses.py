@@ -197,7 +197,7 @@ async def test_a_status_follows_a_new_node_that_gives_no_capacity(size, least, f
 async def test_the_statuses_of_both_sides_follow_a_preemption_at_once(tmp_path, monkeypatch):
     mock_clusters.quiet_scheduler(monkeypatch)
     monkeypatch.setattr(mock_clusters, "END_S", 25.0)
-    async with episodes.running_cluster(tmp_path, "hgx-h100=3", {"preempt": "execute"}) as cluster:
+    async with episodes.running_cluster(tmp_path, "hgx-h100=3", {}) as cluster:
         cluster.submit(mock_clusters.Gang("low", "bare", 3, 8))
         await asyncio.sleep(30)
         cluster._make(vip := mock_clusters.Gang("vip", "bare", 3, 8, 1000))

@@ -85,7 +85,7 @@ def test_no_single_pod_is_reported_to_ask_for_the_sum_of_those_that_share_a_clai
 @clocks.virtual
 async def test_a_forecast_that_does_not_hold_is_taken_back(tmp_path, monkeypatch, meanwhile):
     mock_clusters.quiet_scheduler(monkeypatch, looks_ahead=True)
-    async with episodes.running_cluster(tmp_path, "hgx-h100=1", {"queue": "quick"}) as cluster:
+    async with episodes.running_cluster(tmp_path, "hgx-h100=1", {}) as cluster:
 
         def starts() -> object:
             [record] = (each for each in cluster.of(mock_clusters.RECORDS) if each["metadata"]["name"] == "gang-w")

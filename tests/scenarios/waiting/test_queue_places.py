@@ -26,7 +26,7 @@ async def test_an_evicted_gang_stays_before_a_later_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, queue: str, restart: str
 ) -> None:
     mock_clusters.quiet_scheduler(monkeypatch)
-    async with episodes.running_cluster(tmp_path, "hgx-h100=1", {"preempt": "execute", "queue": queue}) as cluster:
+    async with episodes.running_cluster(tmp_path, "hgx-h100=1", {"queue": queue}) as cluster:
         for name in ("old", "later"):
             cluster.submit(Gang(name, "job", 1, 8))
             await asyncio.sleep(30)
@@ -73,7 +73,7 @@ async def test_gangs_of_one_second_keep_their_order_under_a_slow_new_leader(tmp_
 @clocks.virtual
 async def test_a_colleague_stays_before_a_sweep_that_has_become_short(tmp_path, monkeypatch, restarts):
     mock_clusters.quiet_scheduler(monkeypatch)
-    async with episodes.running_cluster(tmp_path, "hgx-h100=1", {"preempt": "execute", "queue": "quick"}) as cluster:
+    async with episodes.running_cluster(tmp_path, "hgx-h100=1", {}) as cluster:
         sweep = [f"sweep-{number}" for number in range(11)]
         for name in (*sweep, "finetune"):
             cluster.submit(Gang(name, "job", 1, 8))
@@ -99,7 +99,7 @@ async def test_a_colleague_stays_before_a_sweep_that_has_become_short(tmp_path, 
 @clocks.virtual
 async def test_a_sweep_is_told_why_a_later_job_goes_first(tmp_path, monkeypatch, jobs, is_told):
     mock_clusters.quiet_scheduler(monkeypatch)
-    async with episodes.running_cluster(tmp_path, "hgx-h100=1", {"preempt": "execute", "queue": "quick"}) as cluster:
+    async with episodes.running_cluster(tmp_path, "hgx-h100=1", {}) as cluster:
         for name in (*(f"sweep-{number}" for number in range(jobs)), "finetune"):
             cluster.submit(Gang(name, "job", 1, 8))
             await asyncio.sleep(2)

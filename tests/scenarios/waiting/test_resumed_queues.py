@@ -66,9 +66,7 @@ def test_the_team_that_submitted_first_gets_only_its_fair_share(tmp_path, monkey
         )
         assert replays.replay(audit, journals.terms(audit)[-1]).difference is None
 
-    scenarios.run(
-        tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute", charge="blocked", audit_folder=str(audit)
-    )
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", charge="blocked", audit_folder=str(audit))
 
 
 @pytest.mark.parametrize("how", ["stop", "outage"])
@@ -84,4 +82,4 @@ def test_an_owner_goes_before_an_older_borrower_of_a_higher_priority(tmp_path, m
         await resume(cluster, how)
         assert scenarios.running(cluster) == {"owner"} and cluster.made["guest"] == 1
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute", charge="blocked")
+    scenarios.run(tmp_path, monkeypatch, play, charge="blocked")

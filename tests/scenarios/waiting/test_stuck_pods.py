@@ -93,7 +93,7 @@ def test_a_pod_that_can_not_start_is_named_and_its_like_evict_nobody(
         assert all(nodes_of(cluster, "web")) and not cluster.pods("low")
 
     monkeypatch.setattr(mock_clusters.MockCluster, "_kubelet", stall)
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def _member(owner: dict[str, Any], job: int, index: int) -> dict[str, Any]:

@@ -236,7 +236,7 @@ def test_an_invalid_claim_is_reported_once(lived, monkeypatch):
 @clocks.virtual
 async def test_no_start_is_promised_by_the_run_of_an_unrelated_gang(tmp_path, monkeypatch):
     mock_clusters.quiet_scheduler(monkeypatch, looks_ahead=True)
-    async with episodes.running_cluster(tmp_path, "hgx-h100=2", {"queue": "quick"}) as cluster:
+    async with episodes.running_cluster(tmp_path, "hgx-h100=2", {}) as cluster:
         await submit(cluster, Gang("short", "job", 1, 1))
         for pod in cluster.pods("short"):
             cluster.patch("pods", pod["metadata"]["name"], {"status": {"phase": "Succeeded"}}, "status")

@@ -178,7 +178,7 @@ def test_a_gang_is_evicted_for_one_that_asks_for_another_amount(tmp_path, monkey
         await asyncio.sleep(60)
         assert (pins(cluster, "low"), pins(cluster, "high")) == ([], [node])
 
-    scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play)
 
 
 def test_a_claim_that_goes_with_its_pod_opens_no_node_that_has_refused_it(tmp_path, monkeypatch):
