@@ -52,7 +52,6 @@ def use_former_devices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(wiring, "build_wiring", without_losses)
     monkeypatch.setattr(fragmentation.FragmentationMeasure, "with_pods_reduced_to_one_gpu", lambda measure: measure)
     monkeypatch.setattr(device_choice, "_choose_whole_gpus_with_nics", gpus_first)
-    monkeypatch.setattr(device_choice, "_fastest_gpus_in_attribute_group", lambda *_: localities.DeviceChoice())
     monkeypatch.setattr(rings.PodSpeedTables, "_speed_on_best_free_devices", without_nics)
     monkeypatch.setattr(localities, "can_lose_speed_to_distance", lambda *_: False)
     monkeypatch.setattr(bandwidths, "_bandwidth_through_nics", beside_gpus)
