@@ -6,7 +6,7 @@ GPUs, so it uses the fraction of the largest load.
 """
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from scheduler.core.model import devices, node_constraints, requests
@@ -56,7 +56,7 @@ def of(
     if total < 2 or any(need.kind == "mig" or not need.claim for need in gpus):
         return ()
     common = _have_a_model(gpus)
-    differ = not common or needs.select_different_devices(gpus)
+    differ = not common or needs.select_different_devices(gpus) or _select_different_models_of_a_node(gpus, catalog)
     if not (differ or is_shared(gpus)) or not (common or _meet(gpus, catalog)):
         return ()
     # A constraint on only some of the shares may need them on GPUs of their own.
@@ -137,11 +137,26 @@ def _have_a_model(wanted: Sequence[needs.Need]) -> bool:
 
 def _meet(wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> bool:
     """Return whether a single node has an acceptable GPU model for every request."""
-    models = (
-        {each.sort for each in device_set.devices.values() if each.kind != "accelerator"}
-        for device_set in catalog.device_sets
+    return any(
+        all(_accepted(need, own) for need in wanted if need.models is not None) for own in _models_of_nodes(catalog)
     )
-    return any(all(need.models is None or own.intersection(need.models) for need in wanted) for own in models)
+
+
+def _select_different_models_of_a_node(wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> bool:
+    """Return whether a node has a model for every request, and one that only some of them accept."""
+    if len({need.models for need in wanted}) < 2:
+        return False
+    by_node = ({_accepted(need, own) for need in wanted} for own in _models_of_nodes(catalog))
+    return any(len(accepted) > 1 and all(accepted) for accepted in by_node)
+
+
+def _accepted(need: needs.Need, models: frozenset[str]) -> frozenset[str]:
+    return models if need.models is None else models.intersection(need.models)
+
+
+def _models_of_nodes(catalog: device_catalog.Catalog) -> Iterator[frozenset[str]]:
+    for device_set in catalog.device_sets:
+        yield frozenset(each.sort for each in device_set.devices.values() if each.kind in ("gpu", "mig"))
 
 
 def _milli(load: Load) -> int:

@@ -33,10 +33,13 @@ def of(
     for model, own_sizes in sorted(by_model.items()):
         for turn, size in enumerate(sorted(own_sizes)):
             turns.setdefault((turn, -size), []).append(model)
-    return tuple(
-        (-negated, tuple(models), tuple(_with_other_sizes(-negated, set(models), sizes, catalog)))
-        for (_, negated), models in sorted(turns.items())
-    )
+    every: list[device_catalog.ShareSize] = []
+    by_size: dict[int, set[str]] = {}  # A size keeps the models of its earlier turns, because a node may have both.
+    for (_, negated), models in sorted(turns.items()):
+        alike = by_size.setdefault(-negated, set())
+        alike.update(models)
+        every.append((-negated, tuple(sorted(alike)), tuple(_with_other_sizes(-negated, alike, sizes, catalog))))
+    return tuple(every)
 
 
 def _by_device(wanted: device_catalog.DeviceFilter, milli: int, catalog: device_catalog.Catalog) -> Sizes:

@@ -109,6 +109,12 @@ def test_muster_starts_what_the_allocator_serves_and_nothing_that_it_forbids(all
     compare_all(allocator, range(300))
 
 
+@pytest.mark.regression
+@pytest.mark.parametrize("seed", [1453, 5130])
+def test_a_pod_gets_gpus_of_two_models_on_one_node(allocator, seed):
+    assert compare(allocator, random_claims.draw(seed), f"seed {seed}") == "starts"
+
+
 @pytest.mark.parametrize("first", range(300, 6300, 1000))
 def test_the_same_holds_for_many_more_claims(allocator, first):
     compare_all(allocator, range(first, first + 1000))
