@@ -67,7 +67,9 @@ def shrink(episode: Episode, report: Callable[[Episode], None] = lambda _: None)
 async def running_cluster(folder: Path, fleet: str, given: dict[str, Any]) -> AsyncIterator[mock_clusters.MockCluster]:
     """Run a scheduler in a cluster where everybody is at work."""
     settings = dict(given)
-    quotas = QUOTAS if settings.pop("quotas", False) else {}
+    quotas = QUOTAS if settings.get("quotas") is True else {}
+    if isinstance(settings.get("quotas"), bool):  # Otherwise it is the scheduler's own option, which names a file.
+        del settings["quotas"]
     owned = settings.pop("owned", False)
     async with live.cluster(folder, fleet) as home:
         await custom_resources.install(home, custom_resources.SIGS, "PodGroup")

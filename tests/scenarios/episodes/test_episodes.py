@@ -274,7 +274,7 @@ async def test_a_gang_that_is_due_keeps_its_nodes_under_a_new_scheduler(
     The sweeps are of one template: the first is brief, and the second runs long.
     """
     mock_clusters.quiet_scheduler(monkeypatch)
-    async with episodes.running_cluster(tmp_path, "hgx-h100=2", {}) as cluster:
+    async with episodes.running_cluster(tmp_path, "hgx-h100=2", {"preempt": "never"}) as cluster:
         for name, gpus in ("runs", 8), ("sweep-1", 4), ("sweep-2", 4), ("older", 8):
             cluster.submit(Gang(name, "job", 1, gpus))
             await asyncio.sleep(10)
@@ -363,7 +363,7 @@ async def test_a_new_scheduler_lets_no_gang_grow_into_kept_nodes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     mock_clusters.quiet_scheduler(monkeypatch)
-    async with episodes.running_cluster(tmp_path, "hgx-h100=2", {"patience_s": 60.0}) as cluster:
+    async with episodes.running_cluster(tmp_path, "hgx-h100=2", {"patience_s": 60.0, "queue": "skip"}) as cluster:
         for gang in (Gang("ends", "bare", 1, 8), Gang("elastic", "bare", 2, 8, least=1), Gang("wide", "job", 2, 8)):
             cluster.submit(gang)
             await asyncio.sleep(100)
@@ -400,7 +400,7 @@ async def test_a_pod_that_comes_back_with_its_node_is_adopted_again(
         cluster.submit(Gang("more", "job", 1, 8, tenant="a"))
         await asyncio.sleep(30)
         phase, _, message = invariants.records(cluster)["job-more"]
-        assert phase == "Waiting" and "quota" in message
+        assert phase == "Waiting" and "tenant a is already using 16 of at most 16 GPUs" in message
 
 
 @pytest.mark.parametrize("queue", ["quick", "skip"])
@@ -409,7 +409,8 @@ async def test_a_new_scheduler_keeps_the_nodes_of_a_gang_that_it_cannot_adopt_ye
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, queue: str
 ) -> None:
     mock_clusters.quiet_scheduler(monkeypatch)
-    async with episodes.running_cluster(tmp_path, "hgx-h100=3", {"queue": queue, "patience_s": 60.0}) as cluster:
+    settings = {"queue": queue, "patience_s": 60.0, "preempt": "never"}
+    async with episodes.running_cluster(tmp_path, "hgx-h100=3", settings) as cluster:
         for gang in (Gang("hidden", "job", 2, 8), Gang("wide", "job", 2, 8)):
             cluster.submit(gang)
             await asyncio.sleep(100)

@@ -133,4 +133,4 @@ def test_no_gang_leaves_for_one_that_has_capacity_by_now(tmp_path: Path, monkeyp
         await asyncio.sleep(30)
         assert running_pods(cluster) == {"x-0", "y-0", "y-next"}
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=5")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=5", preempt="never")

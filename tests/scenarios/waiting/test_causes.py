@@ -430,7 +430,7 @@ def test_nodes_that_are_kept_show_in_the_status_of_both_gangs(tmp_path: Path, mo
         _, reason, text = invariants.records(cluster)["job-small"]
         assert reason == "NodesClosed" and "nodes are reserved for Job default/large" in text
 
-    scenarios.run(tmp_path, monkeypatch, play, patience_s=100.0)
+    scenarios.run(tmp_path, monkeypatch, play, patience_s=100.0, preempt="never")
 
 
 def test_a_gang_with_all_its_pods_soon_reports_which_claim_is_not_bound(lived: Live) -> None:
@@ -636,7 +636,7 @@ def test_kept_nodes_are_not_named_to_a_gang_that_selects_others(
         assert "nodes are reserved" in invariants.records(cluster)["job-small"][2]
         assert "nodes are reserved" not in invariants.records(cluster)["job-elsewhere"][2]
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", patience_s=100.0)
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", patience_s=100.0, preempt="never")
 
 
 def test_a_gang_across_all_levels_is_in_the_cluster() -> None:

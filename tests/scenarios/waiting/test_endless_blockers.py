@@ -63,7 +63,7 @@ def test_an_owners_gpus_are_lent_to_jobs_while_a_service_blocks_it(tmp_path, mon
         await asyncio.sleep(20)
         assert scenarios.running(cluster) == {"train"}
 
-    scenarios.run(tmp_path, monkeypatch, play, fleet(8))
+    scenarios.run(tmp_path, monkeypatch, play, fleet(8), preempt="never")
 
 
 def test_a_service_scales_up_beside_a_starving_job_that_services_block(tmp_path, monkeypatch):

@@ -19,7 +19,7 @@ from tests.testbed.embedded import controllers
 async def test_a_gang_that_lacks_a_part_is_not_reported_to_lack_capacity(loss, words, tmp_path, monkeypatch):
     """Room would not start it."""
     mock_clusters.quiet_scheduler(monkeypatch)
-    async with episodes.running_cluster(tmp_path, "hgx-h100=2", {}) as cluster:
+    async with episodes.running_cluster(tmp_path, "hgx-h100=2", {"preempt": "never"}) as cluster:
         cluster.submit(mock_clusters.Gang("first", "bare", 1, 4))
         await asyncio.sleep(30)
         cluster.submit(mock_clusters.Gang("late", "bare", 2, 8, 1000))

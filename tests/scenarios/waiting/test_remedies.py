@@ -130,7 +130,7 @@ def test_a_higher_priority_passes_the_gang_ahead(run, queue, cause):
         await submit(cluster, "urgent", 1, priority=10)
         await starts(cluster, "urgent")
 
-    run(play, queue=queue, patience_s=5.0)
+    run(play, queue=queue, patience_s=5.0, preempt="never")
 
 
 def test_a_reservation_decides_only_for_a_gang_that_needs_its_nodes(run):

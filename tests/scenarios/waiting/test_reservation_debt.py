@@ -20,7 +20,7 @@ def debt_gpu_s(cluster):
 async def test_a_new_leader_continues_a_reservation_and_waits_for_its_debt(tmp_path, monkeypatch):
     """Eight of 16 GPUs are idle for the first wide gang, and the budget is four."""
     mock_clusters.quiet_scheduler(monkeypatch)
-    settings = {"queue": "quick", "patience_s": 60.0, "reservation_idle_percent": 25.0}
+    settings = {"preempt": "never", "patience_s": 60.0, "reservation_idle_percent": 25.0}
     async with episodes.running_cluster(tmp_path, "hgx-h100=2", settings) as cluster:
         for gang, wait_s in (Gang("runs", "job", 1, 8), 10), (Gang("wide", "job", 2, 8), 660):
             cluster.submit(gang)
@@ -50,7 +50,7 @@ async def test_a_new_leader_continues_a_reservation_and_waits_for_its_debt(tmp_p
 @clocks.virtual
 async def test_a_new_leader_continues_the_reservation_of_each_pool(tmp_path, monkeypatch):
     mock_clusters.quiet_scheduler(monkeypatch)
-    async with episodes.running_cluster(tmp_path, "hgx-h100=2", {"patience_s": 60.0}) as cluster:
+    async with episodes.running_cluster(tmp_path, "hgx-h100=2", {"patience_s": 60.0, "preempt": "never"}) as cluster:
         pools = dict(zip("ab", (each["metadata"]["name"] for each in cluster.of("nodes")), strict=True))
         for name, gpus in ("runs", 2), ("large", 8):
             for pool, node in pools.items():

@@ -92,7 +92,7 @@ def test_an_elastic_gang_reports_that_its_next_pod_lacks_capacity_and_no_quota(
         await asyncio.sleep(90)
         said = message(cluster, "job-elastic")
         assert (
-            "the quota of tenant a lacks" in said
+            "tenant a is already using 8 of at most 16 GPUs" in said
             and "it allows one more pod, but that pod does not fit on any node" in said
         )
 

@@ -156,11 +156,14 @@ def test_a_node_whose_driver_never_ran_is_named_if_it_is_ready(lived, ready):
     lived(play)
 
 
-def test_a_tenant_without_a_quota_is_told_so(lived):
+def test_a_tenant_that_the_quotas_file_lacks_is_told_so(lived, tmp_path):
+    quotas = tmp_path / "quotas.yaml"
+    quotas.write_text("{apiVersion: muster.dev/v1alpha1, kind: Quotas, spec: {tenants: [{name: a, nominal: 16}]}}")
+
     async def play(cluster: MockCluster) -> None:
         assert "--quotas names no tenant default" in await waits(cluster)
 
-    lived(play, quotas=True)
+    lived(play, quotas=str(quotas))
 
 
 def test_an_important_gang_learns_why_nobody_leaves_for_it(lived):
