@@ -125,6 +125,7 @@ RULES = {
     ),
     "TiedToDomain": CauseRule(),
     "TiedToCompanion": CauseRule(),
+    "DeviceSearchCutOff": CauseRule(remedy="use fewer constraints or requests in its claims"),
     # Why it does not preempt, and what happens meanwhile.
     "PodPriorityTooLow": CauseRule(),
     "OnlyGangsPreempted": CauseRule(),

@@ -223,6 +223,7 @@ wording.define(
     LaterStages="including the pods of its later stages",
     FirstAlternatives="counting the first alternative of each request",
     Unproven="every role fits by itself",
+    DeviceSearchCutOff="Muster's search for devices that meet the constraints was cut off",
     NeverAtOnce="there is never enough capacity for all of them at once",
     # Which nodes it may use.
     NoneSelected=_none_selected,

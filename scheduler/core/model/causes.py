@@ -70,6 +70,9 @@ def flatten_nested_causes(causes: Iterable[Cause]) -> Iterator[Cause]:
 UNPROVEN = Cause("Unproven")
 """The search gave up without proving that the gang cannot fit."""
 
+DEVICE_SEARCH_CUT_OFF = Cause("DeviceSearchCutOff")
+"""The search for devices that meet the constraints of a pod's claims did not try every combination."""
+
 TOO_FEW_NODES = Cause("TooFewNodes")
 """The nodes that the gang may use could not hold it even when idle."""
 

@@ -68,6 +68,8 @@ class DeviceRules:
         a request does not grow with the number of equal nodes.
     alternatives : int
         How many of the pod's alternatives have rules. They divide the steps of the search among them.
+    omits_groupings : bool
+        Whether the pod's shares can also be grouped on GPUs in a way that none of its alternatives describes.
     """
 
     requests: tuple[DeviceRequest, ...]
@@ -76,6 +78,7 @@ class DeviceRules:
     model: str = ""
     nodes: tuple[str, ...] = ()
     alternatives: int = 1
+    omits_groupings: bool = False
 
 
 def model_of(machine: nodes.NodeTopology) -> str:

@@ -6,7 +6,7 @@ from enum import Enum
 from typing import Any
 
 from scheduler.core.model import devices, gangs, requests
-from scheduler.core.model.causes import CAPACITY_FREE_SOON, Cause, Source, flatten_nested_causes
+from scheduler.core.model.causes import CAPACITY_FREE_SOON, DEVICE_SEARCH_CUT_OFF, Cause, Source, flatten_nested_causes
 from scheduler.core.model.requests import ResourceKind
 
 PARTITION_SETS = " partition sets"
@@ -180,11 +180,12 @@ class Reason(Enum):
     """
 
     SEARCH_LIMIT = "SearchLimitReached"
-    """Each role of the gang fits by itself, but the scheduler stopped searching before it found a placement for all
-    roles together. A placement may exist.
+    """The scheduler stopped searching before it found a placement, although one may exist. Either each role of the
+    gang fits by itself and no placement was found for all roles together, or the search for devices that meet the
+    constraints of a pod's claims was cut off.
 
     Remedy: Wait: the scheduler searches again when capacity changes. Fewer different pod templates and fewer
-        constraints between the roles make the search easier.
+        constraints between the roles make the search easier. So do fewer constraints or requests in the claims.
     """
 
     SLOW = "WaitsForBetterPlace"
@@ -270,6 +271,11 @@ class Rejection:
     def has_cause_from_source(self, source: Source) -> bool:
         """Return whether any cause, including nested ones, has the given constraint source."""
         return any(cause.source is source for cause in flatten_nested_causes(self.causes))
+
+    @property
+    def is_device_search_cut_off(self) -> bool:
+        """Whether the gang may fit on devices that the search did not try."""
+        return DEVICE_SEARCH_CUT_OFF in self.causes
 
     @property
     def is_capacity_free_soon(self) -> bool:

@@ -62,7 +62,7 @@ def place(
         Its grants can be allocated in rank order. `snapshot` is not modified.
     Rejection
         For a single role it proves that no placement exists. For several roles the reason is `SEARCH_LIMIT`, unless
-        capacity counts alone rule the gang out.
+        capacity counts alone rule the gang out. The same holds if a search for constrained devices was incomplete.
 
     Notes
     -----
@@ -204,7 +204,8 @@ def _place_first_fitting_variant(
 ) -> placements.Placement | reasons.Rejection:
     """Place the first combination of alternative requests that fits.
 
-    If none fits, return the first rejection that is not permanent, or else the first rejection.
+    If none fits, return the first rejection by an incomplete search for devices, or else the first that is not
+    permanent, or else the first.
     """
     refused: reasons.Rejection | None = None
     for variant in _generate_request_variants(search, gang):
@@ -212,7 +213,11 @@ def _place_first_fitting_variant(
         if isinstance(answer, placements.Placement):
             choices = variant.choices[: len(answer.grants)]
             return replace(answer, gang=gang, choices=choices if any(choices) else ())
-        if refused is None or (refused.permanent and not answer.permanent):
+        if (
+            refused is None
+            or (refused.permanent and not answer.permanent)
+            or (answer.is_device_search_cut_off and not refused.is_device_search_cut_off)
+        ):
             refused = answer
     assert refused is not None
     if refused.permanent and _mixed_requests_fit_empty_cluster(gang, search.score):

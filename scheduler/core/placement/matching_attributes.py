@@ -106,6 +106,8 @@ def best_placement_or_rejection(
     if placed:
         return replace(max(placed, key=lambda answer: answer.bandwidth_mb_s), gang=gang)
     refused = [(words, answer) for words, answer in tried if isinstance(answer, reasons.Rejection)]
+    if cut_off := next((answer for _, answer in refused if answer.is_device_search_cut_off), None):
+        return cut_off
     if not refused:
         cause = Cause.from_facts("NoCommonAttribute", names=gang.alike)
         return reasons.Rejection(gang.name, reasons.Reason.NO_SUCH_DEVICE, permanent=True, causes=(cause,))

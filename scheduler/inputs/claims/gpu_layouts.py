@@ -5,6 +5,7 @@ distinct, but shares of different requests may use the same GPU. A grant holds t
 GPUs, so it uses the fraction of the largest load.
 """
 
+import itertools
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -55,18 +56,48 @@ def of(
     total = sum(need.count for need in gpus)
     if total < 2 or any(need.kind == "mig" or not need.claim for need in gpus):
         return ()
-    common = _have_a_model(gpus)
-    differ = not common or needs.select_different_devices(gpus) or _select_different_models_of_a_node(gpus, catalog)
-    if not (differ or is_shared(gpus)) or not (common or _meet(gpus, catalog)):
+    differ = _select_different_gpus(gpus, catalog)
+    if not (differ or is_shared(gpus)) or not (_have_a_model(gpus) or _meet(gpus, catalog)):
         return ()
     # A constraint on only some of the shares may need them on GPUs of their own.
     differ |= any(len(rule.concerned) < len(gpus) for rule in constraints.of(specs, gpus))
+    derives = len({need.derived for need in gpus}) > 1
     kept: list[Layout] = []
     for count in range(max(need.count for need in gpus), total + 1):
         layout = _spread(specs, gpus, count, catalog)
         if layout is not None and (differ or not kept or layout.milli < kept[-1].milli):
             kept.append(layout)
+        elif layout is None and derives and (joined := _spread(specs, gpus, count, catalog, joins_derived=True)):
+            kept.append(joined)
+            differ = True  # The derived values may turn out equal, so the larger layouts are needed too.
     return tuple(sorted(_preparable(kept), key=lambda layout: len(layout.loads) * layout.milli))
+
+
+def omit_constrained_groupings(
+    layouts: Sequence[Layout],
+    specs: Mapping[str, claims.Spec],
+    rules: Sequence[constraints.Narrowing],
+    catalog: device_catalog.Catalog,
+) -> bool:
+    """Return whether the constraints `rules` might be met by a grouping of the shares that is not among `layouts`.
+
+    `of` returns one layout for each number of GPUs, which covers every grouping only if at most one pair of requests can
+    share a GPU.
+    """
+    gpus = list(dict.fromkeys(need for layout in layouts[:1] for load in layout.loads for need in load))
+    covered = {sum(need in rule.concerned for need in gpus) for rule in rules} - {0}
+    if not covered or (covered == {len(gpus)} and not _select_different_gpus(gpus, catalog)):
+        return False
+    pairs = [(a, b) for a, b in itertools.combinations(gpus, 2) if _may_join(specs, a, (b,), catalog, True)]
+    return len(pairs) > 1 or any(len(layouts) <= min(a.count, b.count) for a, b in pairs)
+
+
+def _select_different_gpus(gpus: Sequence[needs.Need], catalog: device_catalog.Catalog) -> bool:
+    return (
+        not _have_a_model(gpus)
+        or needs.select_different_devices(gpus)
+        or _select_different_models_of_a_node(gpus, catalog)
+    )
 
 
 def _preparable(layouts: list[Layout]) -> list[Layout]:
@@ -102,12 +133,18 @@ def is_shared(load: Sequence[needs.Need]) -> bool:
 
 
 def _spread(
-    specs: Mapping[str, claims.Spec], gpus: Sequence[needs.Need], count: int, catalog: device_catalog.Catalog
+    specs: Mapping[str, claims.Spec],
+    gpus: Sequence[needs.Need],
+    count: int,
+    catalog: device_catalog.Catalog,
+    joins_derived: bool = False,
 ) -> Layout | None:
     """Pack requests onto `count` GPUs, largest first and each onto the emptiest. Return None if they do not fit."""
     loads: list[Load] = [()] * count
     for need in sorted(gpus, key=lambda need: (-need.milli, -need.count)):
-        able = [gpu for gpu, load in enumerate(loads) if not load or _may_join(specs, need, load, catalog)]
+        able = [
+            gpu for gpu, load in enumerate(loads) if not load or _may_join(specs, need, load, catalog, joins_derived)
+        ]
         if len(able) < need.count:
             return None
         for gpu in sorted(able, key=lambda gpu: _milli(loads[gpu]))[: need.count]:
@@ -115,8 +152,13 @@ def _spread(
     return Layout(tuple(loads))
 
 
-def _may_join(specs: Mapping[str, claims.Spec], need: needs.Need, load: Load, catalog: device_catalog.Catalog) -> bool:
-    """Return whether capacity, selectors and constraints let `need` share a GPU with the requests in `load`."""
+def _may_join(
+    specs: Mapping[str, claims.Spec], need: needs.Need, load: Load, catalog: device_catalog.Catalog, joins_derived: bool
+) -> bool:
+    """Return whether capacity, selectors and constraints let `need` share a GPU with the requests in `load`.
+
+    With `joins_derived`, requests that derive a distinct attribute in different ways may share one.
+    """
     if _milli(load) + need.milli > devices.WHOLE_GPU_MILLI or not _have_a_model((need, *load)):
         return False
     if need.sharing != load[0].sharing:
@@ -124,8 +166,10 @@ def _may_join(specs: Mapping[str, claims.Spec], need: needs.Need, load: Load, ca
     for rule in specs[need.claim].constraints:
         concerned = [each for each in (need, *load) if constraints.concerns(rule, each.request)]
         own = [each for each in concerned if each.claim == need.claim]
-        if rule.get("distinctAttribute") and len(own) > 1:
-            return False
+        if (attribute := rule.get("distinctAttribute")) and len(own) > 1:
+            ways = {dict(each.derived).get(attribute) for each in own}
+            if not joins_derived or len(ways) < len(own):
+                return False
     by_shape = zip(*(catalog.match(each.wanted).devices for each in (need, *load)), strict=True)
     return any(first.intersection(*rest) for first, *rest in by_shape)
 

@@ -265,11 +265,13 @@ def _options(
     layouts = gpu_layouts.of(specs, wanted, catalog)
     if not layouts:
         request_configs.check_daemons((need,) for need in wanted if need.config for _ in range(need.rows))
+    omits = gpu_layouts.omit_constrained_groupings(layouts, specs, rules, catalog)
     for layout in layouts or (None,):
         option = _laid_out(where, wanted, layout) if layout else _merged(where, wanted, is_on_one_gpu)
         slots = constrained_devices.slots_of(wanted, layout, is_on_one_gpu)
         if constrained_devices.are_needed(slots, rules, layout):
-            option = replace(option, device_rules=constrained_devices.Translation(slots, rules, catalog).for_cluster())
+            every = constrained_devices.Translation(slots, rules, catalog).for_cluster()
+            option = replace(option, device_rules=tuple(replace(each, omits_groupings=omits) for each in every))
         yield option
 
 

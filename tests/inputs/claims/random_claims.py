@@ -203,13 +203,6 @@ GIVEN_UP = "Muster found no combination of the pods' alternatives, or no groupin
 """The answer for the two limits of the manual that the draws cannot leave out."""
 
 
-def _has_many_constrained_shares(case: Case) -> bool:
-    """Return whether a pod has three or more requests for shares of GPUs, and a constraint."""
-    asked = (each.get("exactly") or each["firstAvailable"][0] for claim in case.claims for each in claim["requests"])
-    shares = sum(each["deviceClassName"] == NVIDIA and "capacity" in each for each in asked)
-    return shares >= 3 and any(claim["constraints"] for claim in case.claims)
-
-
 def plan(case: Case) -> dict[str, list[list[Json]]] | str:
     """Return the allocation results that Muster writes for each claim, by node, or else why it does not start the gang."""
     known = fleet.Fleet()
@@ -230,7 +223,7 @@ def plan(case: Case) -> dict[str, list[list[Json]]] | str:
     answer = engine.place(snapshots.empty(topology), gang, compiled(topology))
     if not isinstance(answer, placements.Placement):
         is_mixed = case.pods > 1 and request.alternatives and answer.reason is reasons.Reason.SEARCH_LIMIT
-        return GIVEN_UP if is_mixed or _has_many_constrained_shares(case) else str(answer)
+        return GIVEN_UP if is_mixed or answer.is_device_search_cut_off else str(answer)
     results: dict[str, list[list[Json]]] = {}
     for grant in answer.grants:
         node = topology.nodes[grant.node].name

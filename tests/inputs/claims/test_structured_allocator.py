@@ -115,6 +115,12 @@ def test_a_pod_gets_gpus_of_two_models_on_one_node(allocator, seed):
     assert compare(allocator, random_claims.draw(seed), f"seed {seed}") == "starts"
 
 
+@pytest.mark.regression
+@pytest.mark.parametrize("seed", [2067, 4070, 4763])
+def test_a_missed_grouping_of_shares_is_not_reported_as_a_shortage(allocator, seed):
+    assert compare(allocator, random_claims.draw(seed), f"seed {seed}") in ("starts", "missed")
+
+
 @pytest.mark.parametrize("first", range(300, 6300, 1000))
 def test_the_same_holds_for_many_more_claims(allocator, first):
     compare_all(allocator, range(first, first + 1000))

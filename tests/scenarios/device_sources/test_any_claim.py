@@ -245,3 +245,23 @@ def test_a_share_takes_a_whole_gpu_once_its_pod_may_use_a_node_without_sharing(p
         assert scenarios.nodes_of(cluster, "job") == ["whole"]
 
     play(scene)
+
+
+@pytest.mark.parametrize(
+    ("shares", "words"),
+    [("abc", "was cut off; use fewer constraints or requests in its claims"), ("ab", "even when empty")],
+)
+def test_untried_groupings_of_shares_are_reported_as_a_limit_of_muster(play, shares, words):
+    async def scene(cluster):
+        await add_node(cluster, "n", {NVIDIA: vendor_slices.nvidia_shared(H100), SRIOV: functions()})
+        asked = (SHARE | {"name": name} for name in shares)
+        tie = {"matchAttribute": ROOT, "requests": ["a", "functions"]}  # Each root has only one function.
+        claim = {"requests": [*asked, exactly("functions", SRIOV, 2)], "constraints": [tie]}
+        cluster.create(TEMPLATES, {"metadata": {"name": "shares"}, "spec": {"spec": {"devices": claim}}})
+        pod = live.pod("job-0", "job", 1, "shares")
+        pod["metadata"]["labels"] = {"gang": "job", names.TENANT: "a"}
+        cluster.create("pods", pod)
+        await asyncio.sleep(10)
+        assert words in scenarios.message(cluster, "gang-job")
+
+    play(scene)

@@ -65,7 +65,8 @@ def recount_shortage_on_usable_nodes(probe: probes.PlacementProbe, refusal: Reje
     The placement engine sums the capacity of all nodes.
     """
     summed = probe.find_shortage_on_usable_nodes(probe.effective_request)
-    if summed is None and alternatives.has_alternative_requests(probe.effective_request):
+    has_alternatives = alternatives.has_alternative_requests(probe.effective_request)
+    if summed is None and has_alternatives and not refusal.is_device_search_cut_off:
         summed = probe.find_shortage_on_usable_nodes(
             next(alternatives.list_uniform_variants(probe.effective_request)).gang
         )
@@ -128,4 +129,5 @@ def add_other_lacking_resources(probe: probes.PlacementProbe, refusal: Rejection
 
 def _replace_with_proven_shortage(refusal: Rejection, proof: Rejection) -> Rejection:
     """Replace an inconclusive rejection with the proven shortage `proof`, keeping its other causes."""
+    refusal = refusal.with_cause_replaced(causes.DEVICE_SEARCH_CUT_OFF, causes.UNPROVEN)
     return replace(proof, causes=refusal.with_cause_replaced(causes.UNPROVEN, *proof.causes).causes)

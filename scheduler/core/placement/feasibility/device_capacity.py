@@ -118,17 +118,21 @@ def _are_all_gpus_eligible(
 
 
 def count_pods_under_device_rules(
-    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, selected_nodes: NodeSelection = ALL
+    snapshot: snapshots.Snapshot,
+    pod: demands.CompiledRequest,
+    selected_nodes: NodeSelection = ALL,
+    upper_bound: bool = False,
 ) -> Counts:
     """Return how many pods fit on each node under the pod's `device_rules`. Unschedulable nodes may be counted.
 
-    If the search takes more than `device_search.MAX_CLUSTER_STEPS`, only the emptiest nodes are counted.
+    If the search takes more than `device_search.MAX_CLUSTER_STEPS`, only the emptiest nodes are counted. With
+    `upper_bound`, the count includes the pods that an incomplete search has not ruled out.
     """
     assert pod.rules is not None
     rows, positions = np.arange(len(pod.rules))[selected_nodes], pod.rules[selected_nodes]
-    fit = np.zeros(len(rows), dtype=np.int32)
     if pod.admitted is not None:  # Spend no steps on nodes that the pod may not use.
         positions = np.where(pod.eligible[selected_nodes] > 0, positions, -1)
+    fit = np.where(positions >= 0, UNLIMITED * upper_bound, 0).astype(np.int32)
     free_gpus = np.bitwise_count(snapshot.free_mask[selected_nodes] & pod.eligible[selected_nodes])
     emptiest_first = positions[np.argsort(~free_gpus, kind="stable")]
     steps = device_search.MAX_CLUSTER_STEPS // pod.request.device_rules[0].alternatives
@@ -138,7 +142,8 @@ def count_pods_under_device_rules(
             device_search.prepare(pod.request.device_rules[position]),
             free_stocks(snapshot, pod, rows[there]),
         )
-        fit[there], steps = device_search.count_pods(problem, free, int(there.sum()), steps)
+        found, most, steps = device_search.count_pods(problem, free, int(there.sum()), steps)
+        fit[there] = most if upper_bound else found
         if steps <= 0:
             break
     return fit

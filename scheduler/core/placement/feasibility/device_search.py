@@ -96,10 +96,11 @@ class _Solution(NamedTuple):
 
 
 class _Packing(NamedTuple):
-    """The units that fit together on a node, and the steps that it took to find them."""
+    """The units that fit together on a node, the steps that it took to find them, and whether no more can fit."""
 
     units: tuple[_Solution, ...]
     steps: int
+    is_complete: bool
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -145,6 +146,7 @@ class Problem:
     parts: tuple[Part, ...]
     members: tuple[tuple[tuple[int, ...], ...], ...]
     stocks: tuple[Stock, ...]
+    omits_groupings: bool
 
     def takes(self, chosen: Chosen) -> tuple[tuple[Stock, int], ...]:
         """Return what a chosen candidate takes."""
@@ -154,12 +156,13 @@ class Problem:
 
 def count_pods(
     problem: Problem, free_by_stock: Callable[[Stock], Ints], node_count: int, steps: int
-) -> tuple[Ints, int]:
-    """Return how many pods fit on each of some nodes, given what they have free of each stock, and the `steps` left.
+) -> tuple[Ints, Ints, int]:
+    """Return how many pods were found to fit on each of some nodes, an upper bound on that, and the `steps` left.
 
-    The emptiest nodes are searched first, and always at least one. Those for which no steps are left count as full.
+    The emptiest nodes are searched first, and always at least one. No pods are found on those for which no steps are
+    left. The upper bound is higher only where the search was incomplete.
     """
-    fit = np.full(node_count, UNLIMITED, dtype=np.int64)
+    fit, most = np.full((2, node_count), UNLIMITED, dtype=np.int64)
     steps -= STEPS_PER_CANDIDATE * sum(len(request.candidates) for request in problem.requests)
     steps -= sum(part.steps for part in problem.parts)
     for done, part in enumerate(problem.parts):
@@ -167,37 +170,58 @@ def count_pods(
         for counter, stocks in enumerate(part.counters):
             free[:, counter] = sum(map(free_by_stock, stocks))
         rows = np.flatnonzero(fit)
-        units, spent = _count_units(part, free[rows], max(0, steps) // (len(problem.parts) - done))
+        units, is_complete, spent = _count_units(part, free[rows], max(0, steps) // (len(problem.parts) - done))
         fit[rows] = np.minimum(fit[rows], units // len(part.units))
+        if not (problem.omits_groupings and _has_gpus(problem.requests, part)):
+            most[rows] = np.minimum(most[rows], np.where(is_complete, units // len(part.units), UNLIMITED))
+        if (most > fit).any():
+            most = np.minimum(most, _count_units_ignoring_constraints(part, free) // len(part.units))
         steps -= spent
-    return fit, steps
+    return fit, most, steps
 
 
-def _count_units(part: Part, free: Ints, steps: int = 0) -> tuple[Ints, int]:
-    """Return how many units fit for each row of counters in `free`, and the steps spent. No search begins after `steps`."""
+def _has_gpus(requests: Sequence[device_rules.DeviceRequest], part: Part) -> bool:
+    return any(requests[request].kind == device_rules.GPU for request in part.units[0])
+
+
+def _count_units_ignoring_constraints(part: Part, free: Ints) -> Ints:
+    """Return an upper bound on the units that fit, for each row of counters in `free`."""
+    most = np.full(len(free), UNLIMITED, dtype=np.float64)
+    for counters, amount in part.bounds:
+        if amount:
+            np.minimum(most, free[:, counters].sum(axis=1, dtype=np.float64) // amount, out=most)
+    return most.astype(np.int64)
+
+
+def _count_units(part: Part, free: Ints, steps: int = 0) -> tuple[Ints, NDArray[np.bool_], int]:
+    """Return the units found for each row of counters in `free`, whether no more can fit, and the steps spent.
+
+    No search begins after `steps`.
+    """
     fit = np.zeros(len(free), dtype=np.int64)
     if part.patterns is not None:
         for takes in part.patterns:
-            counters, amounts = ([each[column] for each in takes] for column in (0, 1))
-            fit += (free[:, counters] // np.array(amounts, dtype=np.int64)).min(axis=1, initial=UNLIMITED)
-        return fit, 0
-    hopeful = np.ones(len(free), dtype=np.bool_)
-    for counters_of_bound, amount in part.bounds:
-        hopeful &= free[:, counters_of_bound].sum(axis=1, dtype=np.float64) >= amount
+            counters, taken = ([each[column] for each in takes] for column in (0, 1))
+            fit += (free[:, counters] // np.array(taken, dtype=np.int64)).min(axis=1, initial=UNLIMITED)
+        return fit, np.ones(len(free), dtype=np.bool_), 0
+    hopeful = _count_units_ignoring_constraints(part, free) > 0
     states = list(map(tuple, free[hopeful].tolist()))
-    found, spent = dict[tuple[int, ...], int](), 0
+    found, spent = dict[tuple[int, ...], _Packing](), 0
     for amounts in sorted(dict.fromkeys(states), key=sum, reverse=True):
         if spent > steps:
             break
-        packing = _pack_amounts(part, amounts)
-        found[amounts], spent = len(packing.units), spent + packing.steps
-    fit[hopeful] = [found.get(amounts, 0) for amounts in states]
-    return fit, spent
+        found[amounts] = _pack_amounts(part, amounts)
+        spent += found[amounts].steps
+    unsearched, is_complete = _Packing((), 0, is_complete=False), ~hopeful
+    packings = [found.get(amounts, unsearched) for amounts in states]
+    fit[hopeful] = [len(each.units) for each in packings]
+    is_complete[hopeful] = [each.is_complete for each in packings]
+    return fit, is_complete, spent
 
 
 def _fits(part: Part, free: Mapping[Stock, int]) -> bool:
     """Return whether all units of a part fit on one node."""
-    units, _ = _count_units(part, np.array([part.amounts(free)]))
+    units, _, _ = _count_units(part, np.array([part.amounts(free)]))
     return bool(units[0] >= len(part.units))
 
 
@@ -210,7 +234,7 @@ def _pack_amounts(part: Part, amounts: tuple[int, ...]) -> _Packing:
         best += found
     while 0 < len(best) < MAX_UNITS and (found := search.find(free, len(best) + 1)):
         best = found
-    return _Packing(best, MAX_STEPS - search.steps)
+    return _Packing(best, MAX_STEPS - search.steps, is_complete=search.steps > 0 and len(best) < MAX_UNITS)
 
 
 def _amount(packed: int, counter: int) -> int:
@@ -389,9 +413,9 @@ def prepare(rules: device_rules.DeviceRules) -> Problem:
         if len({(part.counters, part.slots) for part in each}) > 1:
             several = [_in_search_order(rules, options, [request for unit in several for request in unit])]
         parts.append(_with_patterns(_part(rules, options, several)))
-    parts.sort(key=lambda part: all(rules.requests[request].kind != device_rules.GPU for request in part.units[0]))
+    parts.sort(key=lambda part: not _has_gpus(rules.requests, part))
     members = tuple(tuple(map(tuple, own.values())) for own in options)
-    return Problem(rules.requests, tuple(parts), members, tuple(counter_of))
+    return Problem(rules.requests, tuple(parts), members, tuple(counter_of), rules.omits_groupings)
 
 
 def _counters(requests: Sequence[device_rules.DeviceRequest]) -> dict[Stock, tuple[Stock, ...]]:

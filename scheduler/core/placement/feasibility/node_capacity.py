@@ -45,7 +45,11 @@ class ResourceLimit:
 
 
 def count_fitting_pods_by_node(
-    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, start_node: int = 0, end_node: int | None = None
+    snapshot: snapshots.Snapshot,
+    pod: demands.CompiledRequest,
+    start_node: int = 0,
+    end_node: int | None = None,
+    upper_bound: bool = False,
 ) -> Counts:
     """Return how many pods of one request every node of an interval can take now.
 
@@ -53,6 +57,8 @@ def count_fitting_pods_by_node(
     ----------
     start_node, end_node : int
         Nodes ``[start_node, end_node)``; by default all.
+    upper_bound : bool
+        Whether to include the pods that an incomplete search for constrained devices has not ruled out.
 
     Returns
     -------
@@ -78,7 +84,7 @@ def count_fitting_pods_by_node(
         free = np.bitwise_count(pod.free_matching_nic_masks(snapshot.nic_mask, part))
         np.minimum(fit, device_capacity.count_pods_from_free_devices(free, pod.nics), out=fit)
     if pod.rules is not None:
-        np.minimum(fit, device_capacity.count_pods_under_device_rules(snapshot, pod, part), out=fit)
+        np.minimum(fit, device_capacity.count_pods_under_device_rules(snapshot, pod, part, upper_bound), out=fit)
     for kind, count in pod.request.accelerators:
         np.minimum(fit, _free_accelerators_by_node(snapshot, kind)[part] // count, out=fit)
     for name, amount in pod.request.resources:
@@ -86,6 +92,13 @@ def count_fitting_pods_by_node(
     np.maximum(fit, 0, out=fit)
     fit *= snapshot.up[part]
     return fit.astype(np.int32)
+
+
+def is_device_search_incomplete(snapshot: snapshots.Snapshot, pod: demands.CompiledRequest) -> bool:
+    """Return whether a node may fit more pods than the search for constrained devices has found."""
+    return pod.rules is not None and not np.array_equal(
+        count_fitting_pods_by_node(snapshot, pod), count_fitting_pods_by_node(snapshot, pod, upper_bound=True)
+    )
 
 
 def pod_count_upper_bound_by_node(
@@ -103,7 +116,8 @@ def pod_count_upper_bound_by_node(
 def pod_limits_by_resource(snapshot: snapshots.Snapshot, pod: demands.CompiledRequest) -> Iterator[ResourceLimit]:
     """Yield a `ResourceLimit` for each requested resource, GPUs first, with the pods per node that this resource alone allows.
 
-    `count_fitting_pods_by_node` equals the minimum of their `pods`. The limits are computed only to explain a rejection.
+    `count_fitting_pods_by_node` with `upper_bound` equals the minimum of their `pods`. The limits are computed only to
+    explain a rejection.
     """
     up = snapshot.up
     if pod.kind is not requests.RequestKind.CPU:
@@ -116,7 +130,7 @@ def pod_limits_by_resource(snapshot: snapshots.Snapshot, pod: demands.CompiledRe
             device_capacity.count_pods_fitting_free_gpus(snapshot, pod) * up,
         )
     if pod.rules is not None:
-        sets = device_capacity.count_pods_under_device_rules(snapshot, pod) * up
+        sets = device_capacity.count_pods_under_device_rules(snapshot, pod, upper_bound=True) * up
         yield ResourceLimit(
             reasons.Reason.SHAPE, device_capacity.describe_device_rules(pod), 1, sets.astype(np.int64), sets
         )

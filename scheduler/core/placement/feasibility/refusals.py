@@ -58,7 +58,9 @@ def diagnose_rejection(
         return impossible
     block = _find_rejection_by_counts(snapshot, gang, role_requests, within_domain)
     if block is None:
-        block = reasons.Rejection("", reasons.Reason.SEARCH_LIMIT, gang.constraint.required, causes=(causes.UNPROVEN,))
+        is_cut_off = any(node_capacity.is_device_search_incomplete(snapshot, pod) for pod in role_requests)
+        cause = causes.DEVICE_SEARCH_CUT_OFF if is_cut_off else causes.UNPROVEN
+        block = reasons.Rejection("", reasons.Reason.SEARCH_LIMIT, gang.constraint.required, causes=(cause,))
     return block.for_gang(gang)
 
 
@@ -251,10 +253,11 @@ def find_rejection_for_role(
 
     Notes
     -----
-    The result is exact: the role on its own has a placement if and only if this returns None.
+    The result is exact: the role on its own has a placement if and only if this returns None. The exception is an
+    incomplete search for constrained devices, after which None means only that no shortage is proven.
     """
     fabric_tree = snapshot.topology.tree
-    counts = node_capacity.count_fitting_pods_by_node(snapshot, pod)
+    counts = node_capacity.count_fitting_pods_by_node(snapshot, pod, upper_bound=True)
     if within_domain:
         counts *= short_resources.node_mask_of_domain(snapshot, within_domain)
     if before is not None:

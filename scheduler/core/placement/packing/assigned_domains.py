@@ -11,7 +11,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.core.model import gangs, reasons
+from scheduler.core.model import causes, gangs, reasons
 from scheduler.core.model.causes import Cause
 from scheduler.core.placement.feasibility import domain_capacity, node_capacity, refusals
 from scheduler.core.snapshot import demands, snapshots, topologies, trees
@@ -86,6 +86,8 @@ def assigned_domain_full_rejection(
     level = int(tree.level[vertex])
     limit = domain_capacity.RoleConstraints(required=level)
     blocked = refusals.find_rejection_for_role(snapshot, pod, limit, pods_needed, vertex)
+    if blocked is None and free.sum() < pods_needed and pod.rules is not None:
+        blocked = reasons.Rejection("", reasons.Reason.SEARCH_LIMIT, causes=(causes.DEVICE_SEARCH_CUT_OFF,))
     if blocked is None:  # The domain has the capacity, so another constraint of the role must be the limit.
         blocked = reasons.Rejection("", reasons.Reason.DOMAIN, missing=max(1, pods_needed - int(free.sum())))
     assigned = Cause.from_facts("Assigned", pods=int(pods_needed), role=role.name if len(gang.roles) > 1 else "")
