@@ -41,9 +41,9 @@ class Object(NamedTuple):
 
     @property
     def is_read(self) -> bool:
-        """Whether the scheduler watches objects of this kind."""
+        """Whether the scheduler finds gangs in objects of this kind."""
         own = self.api_version.rpartition("/")[0], self.plural
-        known = ((each.group, each.plural) for each in operators.registry().kinds.values())
+        known = ((each.group, each.plural) for each in operators.registry().kinds_of_gangs.values())
         return self.plural in ("pods", *services.SERVICE_KINDS_BY_STORE) or own in known
 
     def __str__(self) -> str:

@@ -28,7 +28,7 @@ from tests.gateway.endpoints import api_servers, objects
 from tests.gateway.outside_servers import Outside
 from tests.gateway.principals import authorities, workload_processes
 from tests.testbed.machine import ports
-from tests.testbed.parts import pki
+from tests.testbed.parts import kubeconfig, pki
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -128,6 +128,7 @@ async def started(folder: Any, stack: contextlib.AsyncExitStack) -> Site:
     web_port, own, shared, operations = ports.free(4)
     config = Config(
         policy=str(folder / "policy.yaml"),
+        kubeconfig=str(kubeconfig.write(folder / "kubeconfig", f"http://127.0.0.1:{api.port}", authority.ca, "token")),
         host="127.0.0.1",
         port=shared,
         worker_ports=str(own),

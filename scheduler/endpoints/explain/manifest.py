@@ -30,7 +30,7 @@ MAX_PODS = 10_000
 """The maximum number of pods in all gangs of a manifest. The node rules look at each pod, on the event loop."""
 
 WORKLOADS = {
-    **{(watch.group, watch.api_kind): kind for kind, watch in operators.registry().kinds.items()},
+    **{(watch.group, watch.api_kind): kind for kind, watch in operators.registry().kinds_of_gangs.items()},
     ("", "Pod"): "Pod",
     ("", "ResourceClaim"): "ResourceClaim",
     ("resource.k8s.io", "ResourceClaim"): "ResourceClaim",

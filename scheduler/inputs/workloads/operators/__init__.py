@@ -63,6 +63,9 @@ class Registry:
         self.stores = {watch.store: watch for each in every for watch in each.watches}
         self.kinds = {watch.kind: watch for watch in self.stores.values() if watch.kind}
         self.unwatched_jobs = {kind: job for each in every for kind, job in each.unwatched_jobs.items()}
+        # A TrainJob is watched for its deadline only. The JobSet below it defines the gang.
+        above_gangs = self.owners.keys() - self.workloads.keys() - self.unwatched_jobs.keys()
+        self.kinds_of_gangs = {kind: watch for kind, watch in self.kinds.items() if kind not in above_gangs}
         self.job_kinds = {*self.unwatched_jobs, *(kind for kind, each in self.workloads.items() if not each.is_service)}
         self.task_labels = [key for each in every for key in each.task_labels]
         self.grouping_keys = frozenset(key for each in every for key in each.grouping_keys)
