@@ -182,6 +182,7 @@ class Handler:
         self, request: web.Request, asked: rules.Request, faults: tuple[rules.Fault, ...]
     ) -> web.StreamResponse:
         headers = {name: value for name, value in request.headers.items() if name.lower() not in HOP_BY_HOP}
+        headers["Accept-Encoding"] = "identity"  # or Kubernetes 1.38 would compress the first events of a watch
         body = await request.read()
         async with self.session.request(
             request.method, self.server + request.raw_path, data=body or None, headers=headers, allow_redirects=False
@@ -213,6 +214,10 @@ class Handler:
         """Pass on the lines of a watch until a fault ends it."""
         sent = 0
         with contextlib.suppress(ConnectionError, aiohttp.ClientError), self.proxy.streaming(request, asked):
+            if not faults:  # Kubernetes' own clients watch in protobuf, which has no lines.
+                async for chunk in answer.content.iter_any():
+                    await response.write(chunk)
+                return
             if await self._ended(request, response, faults, sent):
                 return
             async for line in lines(answer):
