@@ -112,6 +112,7 @@ def test_results_of_another_command_go_unless_they_are_edited_or_an_input():
     assert Path("out/quotas.yaml").exists()
 
 
+@pytest.mark.regression
 def test_the_folder_of_a_release_with_a_list_is_continued():
     shutil.copytree(RELEASED / "0.8.0/simulator/replay", "out")
     mine = write({"out/notes.md": "mine", "out/my-jobs.csv": TRACE, "out/quotas.yaml": "mine"})

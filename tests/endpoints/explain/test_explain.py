@@ -487,6 +487,7 @@ async def test_bad_manifests_are_refused_with_a_sentence(
     assert words in problem["detail"] and problem["title"] == "Bad Request"
 
 
+@pytest.mark.regression
 async def test_a_new_field_that_is_named_after_an_old_one_is_ignored_and_reported(
     home: live.Cluster, asker: questions.Asker
 ) -> None:

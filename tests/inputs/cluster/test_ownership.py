@@ -117,6 +117,7 @@ async def test_a_managed_namespace_is_planned_on_untainted_devices(home):
     assert sorted(await allocated(home, "a", "b")) == ["nv-0", "nv-1"]
 
 
+@pytest.mark.regression
 @pytest.mark.parametrize("by_limit", [False, True])
 async def test_a_managed_pod_lets_kube_scheduler_try_its_earlier_pod_first_but_does_not_wait_for_ever(home, by_limit):
     bystander = bare("bystander", gated=False, **{"nvidia.com/gpu": "1"}) if by_limit else theirs("bystander")

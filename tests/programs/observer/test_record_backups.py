@@ -64,6 +64,7 @@ async def test_a_new_pod_continues_the_whole_record(api, tmp_path):
     assert not histories.read(after).trimmed
 
 
+@pytest.mark.regression
 async def test_a_record_that_does_not_fit_keeps_its_newest_jobs_and_says_so(api, tmp_path, monkeypatch):
     cluster = recorded(tmp_path, 40)
     whole = cluster.observer.record.newest(1 << 20)

@@ -92,6 +92,7 @@ def test_the_certificate_is_where_the_secret_is_mounted() -> None:
     assert f"{NAME}.{SPACE}.svc" in served["dnsNames"]
 
 
+@pytest.mark.regression
 def test_the_decision_log_goes_to_an_observer_with_a_volume() -> None:
     assert settings().audit_to_observer and set(RECORDS) <= set(INSTALLED)
     assert of_kind("Role", *RECORDS)["rules"][0]["resources"] == ["pods/portforward"]

@@ -49,6 +49,7 @@ def first_device(cluster: MockCluster, gang: str) -> str:
     return min(device for pod, held in invariants.given(cluster).items() if pod.startswith(gang) for device in held)
 
 
+@pytest.mark.regression
 @pytest.mark.parametrize("seed", [1, 2])
 @clocks.virtual
 async def test_two_streams_of_pods_never_share_a_gpu(
@@ -85,6 +86,7 @@ async def test_two_streams_of_pods_never_share_a_gpu(
         assert not rival_schedulers.fenced(cluster)
 
 
+@pytest.mark.regression
 @clocks.virtual
 async def test_the_fence_lasts_while_an_earlier_pod_is_pending_and_expires_without_a_leader(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -104,6 +106,7 @@ async def test_the_fence_lasts_while_an_earlier_pod_is_pending_and_expires_witho
         assert not rival_schedulers.fenced(cluster)
 
 
+@pytest.mark.regression
 @clocks.virtual
 async def test_a_partition_is_fenced_with_its_gpu_and_the_partitions_that_overlap_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -121,6 +124,7 @@ async def test_a_partition_is_fenced_with_its_gpu_and_the_partitions_that_overla
         assert f"{gpu}-mig-1g10gb-19-{4 - start}" not in fenced and all(each.startswith(gpu) for each in fenced)
 
 
+@pytest.mark.regression
 @pytest.mark.parametrize(("theirs", "stays"), [(0, False), (500, False), (400, True)])
 @clocks.virtual
 async def test_an_allocation_that_passed_before_the_fence_is_seen_before_muster_allocates(
@@ -142,6 +146,7 @@ async def test_an_allocation_that_passed_before_the_fence_is_seen_before_muster_
         assert "DeviceConflict" not in {event["reason"] for event in cluster.of("events")}
 
 
+@pytest.mark.regression
 @pytest.mark.parametrize("size", [1, 2])
 @pytest.mark.parametrize("loses_leader", [False, True])
 @clocks.virtual
@@ -169,6 +174,7 @@ async def test_without_the_fence_a_gated_gang_withdraws_its_allocation(
             assert hidden not in str([each for each in told if each["metadata"]["namespace"] == space])
 
 
+@pytest.mark.regression
 @pytest.mark.parametrize("has_started_peer", [False, True])
 @pytest.mark.parametrize("loses_leader", [False, True])
 @clocks.virtual
