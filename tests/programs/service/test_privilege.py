@@ -179,10 +179,10 @@ def _audit(team: teams.Team) -> audit.Audit:
 
 def not_here(site: sites.Site) -> set[Right]:
     """Return the rights for kinds that this version does not serve, which can be listed in vain only."""
-    composite = ("scheduling.k8s.io", "compositepodgroups", "watch")
     if site.tainted:
-        return {composite}
-    return {composite, ("resource.k8s.io", "devicetaintrules", "watch"), ("scheduling.k8s.io", "podgroups", "watch")}
+        return set()
+    groups = {("scheduling.k8s.io", plural, "watch") for plural in ("podgroups", "compositepodgroups")}
+    return {("resource.k8s.io", "devicetaintrules", "watch"), *groups}
 
 
 def rights(*files: str) -> set[Right]:
