@@ -85,7 +85,7 @@ def _nvidia_gpu(gpu: devices.Gpu, *, numa: bool) -> Json:
     own: dict[str, str | int] = {
         "type": "gpu",
         "uuid": gpu.uuid,
-        "productName": PRODUCTS[gpu.model.name],
+        "productName": PRODUCTS.get(gpu.model.name, gpu.model.name),
         "brand": gpu.model.brand,
         "architecture": gpu.model.architecture,
         "addressingMode": gpu.addressing_mode or "None",
