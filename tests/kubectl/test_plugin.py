@@ -320,7 +320,7 @@ async def test_whatif_tries_a_policy_on_all_gangs(home: live.Cluster, server: st
 
 async def test_what_if_says_that_a_job_fits_by_preempting(home: live.Cluster, server: str) -> None:
     await home.stop()
-    await home.start(port=int(server.rpartition(":")[2]), preempt="execute")
+    await home.start(port=int(server.rpartition(":")[2]))
     await two_gangs(home)
     options = ("-f", "-", "-n", "default", "--priority", "1000", "--server", server)
     said = await plugin.call("whatif", *options, stdin=manifest(2))

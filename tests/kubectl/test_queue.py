@@ -74,7 +74,7 @@ async def job(home, name, labels=(), **spec):
 
 
 async def test_the_queue_from_submission_to_the_end(home, user):
-    await home.start(port=user.asker.port, queue="quick")
+    await home.start(port=user.asker.port)
     await fill(home)
     await home.create(*(live.pod(f"sweep-{number}", claim="one") for number in range(12)))
     await home.create(live.pod("short", expected_seconds="600"), live.pod("half-0", "half", 2))

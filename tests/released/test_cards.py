@@ -57,7 +57,7 @@ def test_pods_keep_their_cards_which_now_count_against_quotas(
         scenarios.machine(cluster).check_invariants()
 
     monkeypatch.setattr(clocks, "START", timestamps.seconds(was["stopped"]))
-    scenarios.run(tmp_path, monkeypatch, play, "", preempt="execute")
+    scenarios.run(tmp_path, monkeypatch, play, "")
 
 
 @stored.having("cards/decisions")

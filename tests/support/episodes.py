@@ -19,7 +19,7 @@ AFTER_S = 400.0
 """In which a new scheduler changes what it judges in another way."""
 
 QUOTAS = {"a": 16, "b": 24}
-"""The GPUs of the Tenants that the setting `quotas` creates. They may not borrow."""
+"""The GPUs of the Tenants that `tenants=True` creates. They may not borrow."""
 
 
 @dataclass(frozen=True)
@@ -67,9 +67,7 @@ def shrink(episode: Episode, report: Callable[[Episode], None] = lambda _: None)
 async def running_cluster(folder: Path, fleet: str, given: dict[str, Any]) -> AsyncIterator[mock_clusters.MockCluster]:
     """Run a scheduler in a cluster where everybody is at work."""
     settings = dict(given)
-    quotas = QUOTAS if settings.get("quotas") is True else {}
-    if isinstance(settings.get("quotas"), bool):  # Otherwise it is the scheduler's own option, which names a file.
-        del settings["quotas"]
+    quotas = QUOTAS if settings.pop("tenants", False) else {}
     owned = settings.pop("owned", False)
     async with live.cluster(folder, fleet) as home:
         await custom_resources.install(home, custom_resources.SIGS, "PodGroup")
@@ -80,8 +78,7 @@ async def running_cluster(folder: Path, fleet: str, given: dict[str, Any]) -> As
         cluster = mock_clusters.MockCluster(home, settings, quotas)
         cluster.install()
         for name, count in quotas.items():
-            spec = {"namespaces": ["*"], "quotas": [{"nominal": count, "borrowingLimit": 0}]}
-            cluster.create("tenants.muster.dev", {"metadata": {"name": name}, "spec": spec})
+            cluster.add_tenant(name, count)
         if owned:
             cluster.own_devices()
         working = asyncio.create_task(cluster.work())

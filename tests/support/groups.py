@@ -110,4 +110,4 @@ def run(
         await cluster.restart()
         await play(cluster)
 
-    scenarios.run(folder, monkeypatch, installed, f"hgx-h100={nodes}", preempt="execute")
+    scenarios.run(folder, monkeypatch, installed, f"hgx-h100={nodes}")

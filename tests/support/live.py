@@ -181,6 +181,11 @@ class Cluster:
             paths.of("v1", "namespaces", name=space), {"metadata": {"labels": {names.MANAGED: "true"}}}
         )
 
+    async def add_tenant(self, name: str, nominal: int, borrow: int = 0) -> None:
+        """Create a Tenant that every namespace may use."""
+        spec = {"namespaces": ["*"], "quotas": [{"nominal": nominal, "borrowingLimit": borrow}]}
+        await self.api.create(paths.of(names.API_VERSION, "tenants"), {"metadata": {"name": name}, "spec": spec})
+
     async def own(self, driver: str = "gpu.muster.dev", node: str = "") -> None:
         """Give the ownership taint to the devices of a driver, on one node or on all."""
         selector = {"driver": driver} | ({"pool": node} if node else {})

@@ -255,6 +255,11 @@ class MockCluster:
 
     # Operators.
 
+    def add_tenant(self, name: str, nominal: int, borrow: int = 0) -> None:
+        """Create a Tenant that every namespace may use."""
+        spec = {"namespaces": ["*"], "quotas": [{"nominal": nominal, "borrowingLimit": borrow}]}
+        self.create("tenants.muster.dev", {"metadata": {"name": name}, "spec": spec})
+
     def remove(self, name: str) -> None:
         """Take a node out of the cluster, its slices too."""
         node = self.node(name)

@@ -21,7 +21,7 @@ def settings(seed: int) -> dict[str, Any]:
     usual = {
         "queue": dice.choice(["skip", "quick", "fifo", "quick"]),
         "preempt": dice.choice(["execute", "offer", "never"]),
-        "quotas": dice.random() < 0.4,
+        "tenants": dice.random() < 0.4,
     }
     usual["dead_node_after"] = "30s" if seed % 2 else "0"
     usual["force_delete"] = "all" if seed % 4 == 1 else "safe"

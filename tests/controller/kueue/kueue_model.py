@@ -109,8 +109,6 @@ def _turn(item):
 
 
 def run(play, nodes="aa", quota=32, **settings):
-    settings = {"preempt": "execute"} | settings
-
     async def behind_kueue(site):
         home = site.cluster.home
         await home.stop()

@@ -21,7 +21,7 @@ async def test_an_owner_gets_its_quota_whatever_the_check_does_without_capacity(
     for name, nominal in ("default", 32), ("other", 0):
         spec = {"namespaces": ["default"], "quotas": [{"nominal": nominal}]}
         await home.api.create(paths.of(names.API_VERSION, "tenants"), {"metadata": {"name": name}, "spec": spec})
-    await home.start(preempt="execute", node_autoscaler="karpenter")
+    await home.start(node_autoscaler="karpenter")
     loan = live.pod("loan", "loan", 1)
     loan["metadata"]["labels"] = {names.TENANT: "other"}
     await home.create(loan)

@@ -101,7 +101,7 @@ async def test_others_leave_only_if_the_priority_class_allows_it(
     await home.stop()
     pod = labelled("web")
     pod["spec"]["priorityClassName"] = "high"
-    await ask(home, 1, *[pod] * sets, preempt="execute")
+    await ask(home, 1, *[pod] * sets)
     await state(home, "ring", answer)
     assert sum(holding.gang.priority == 0 for holding in shell(home).machine.placed_gangs) == 3 + (policy == "Never")
 

@@ -127,7 +127,7 @@ async def test_the_next_leader_keeps_what_was_promised_before_anybody_else_gets_
 
 async def test_a_gang_keeps_the_priority_of_its_workload(home: live.Cluster) -> None:
     """A WorkloadPriorityClass is written into the Workload; the pods have priority 0."""
-    await home.start(preempt="execute")
+    await home.start()
     owner = await job(home, "important", 4, priority=1000)
     await admit(home, "important", 4)
     await state(home, "important", "Ready")
@@ -136,7 +136,7 @@ async def test_a_gang_keeps_the_priority_of_its_workload(home: live.Cluster) -> 
     for restarted in (False, True):
         if restarted:
             await home.stop()
-            await home.start(preempt="execute")
+            await home.start()
         assert shell(home).machine.placed_gangs["default/job-important"].gang.priority == 1000
     await job(home, "minor", 1, priority=10)
     await admit(home, "minor", 1)
@@ -145,7 +145,7 @@ async def test_a_gang_keeps_the_priority_of_its_workload(home: live.Cluster) -> 
 
 
 async def test_a_workload_stays_queued_while_its_victim_has_notice(home: live.Cluster) -> None:
-    await home.start(preempt="execute")
+    await home.start()
     await home.create(live.pod("low", "low", 1, notice_period="1m"))
     await home.bound("low")
     await asyncio.sleep(5)
@@ -394,7 +394,7 @@ async def test_a_flavour_of_kueue_is_planned_on_its_own_nodes(home: live.Cluster
 
 @pytest.mark.parametrize("end", ["deleted", "evicted"])
 async def test_a_workload_that_was_sent_away_takes_nothing_from_anybody(home: live.Cluster, end: str) -> None:
-    await home.start(preempt="execute")
+    await home.start()
     for index in range(3):
         await home.create(live.pod(f"firm-{index}", f"firm-{index}", 1, preemptible="false"))
     await home.create(live.pod("weak", "weak", 1))

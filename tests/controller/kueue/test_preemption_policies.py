@@ -113,7 +113,7 @@ async def message(home, name):
 
 async def restart(home):
     await home.stop()
-    await home.start(preempt="execute")
+    await home.start()
 
 
 @pytest.mark.slow
@@ -122,7 +122,7 @@ async def restart(home):
 async def test_a_queue_preempts_only_once_its_policy_says_so(home, checked):
     await fake_kueue.set_without_capacity(home.api, None)
     await create_queue(home, "a")
-    await home.start(preempt="execute")
+    await home.start()
     await submit(home, "low", "a", 4, checked=checked)
     owner = await submit(home, "high", "a", 4, 1000, checked)
     for _ in range(2):
@@ -139,7 +139,7 @@ async def test_a_queue_preempts_only_once_its_policy_says_so(home, checked):
 
 @pytest.mark.slow
 async def test_a_queue_that_cannot_be_read_preempts_only_gangs_outside_kueue(home):
-    await home.start(preempt="execute")
+    await home.start()
     await home.create(live.pod("outside-0", "outside", 1))
     await submit(home, "low", "a", 3)
     await submit(home, "first", "a", 1, 1000)
@@ -155,7 +155,7 @@ async def test_a_queue_that_cannot_be_read_preempts_only_gangs_outside_kueue(hom
 async def test_an_equal_gang_of_another_queue_does_not_share_the_refusal(home):
     await create_queue(home, "a")
     await create_queue(home, "b", WITHIN)
-    await home.start(preempt="execute")
+    await home.start()
     await submit(home, "low", "b", 4)
     await submit(home, "stranger", "a", 2, 1000)
     assert await running(home) == {"low"}
@@ -167,7 +167,7 @@ async def test_an_equal_gang_of_another_queue_does_not_share_the_refusal(home):
 async def test_in_a_cohort_only_what_exceeds_the_nominal_quota_is_reclaimed(home):
     await create_queue(home, "a", gpus=16)
     await create_queue(home, "b", RECLAIM)
-    await home.start(preempt="execute")
+    await home.start()
     await submit(home, "within", "a", 2)
     await submit(home, "beyond", "a", 2, 5)
     await submit(home, "first", "b", 2, 1000)
@@ -179,7 +179,7 @@ async def test_in_a_cohort_only_what_exceeds_the_nominal_quota_is_reclaimed(home
 async def test_a_running_gang_stops_borrowing_when_earlier_pods_have_succeeded(home):
     await create_queue(home, "a", gpus=32)
     await create_queue(home, "b", RECLAIM)
-    await home.start(preempt="execute")
+    await home.start()
     await fake_kueue.job(home, "earlier", 1)
     await admit(home, "earlier", "a", 1)
     await submit(home, "low", "a", 4)
@@ -196,7 +196,7 @@ async def test_a_running_gang_stops_borrowing_when_earlier_pods_have_succeeded(h
 @pytest.mark.slow
 async def test_pods_that_are_seen_before_their_admission_wait_for_it(home):
     await create_queue(home, "a", WITHIN)
-    await home.start(preempt="execute")
+    await home.start()
     await submit(home, "low", "a", 4)
     await submit(home, "high", "", 4, 1000)
     assert await running(home) == {"low"}
@@ -208,7 +208,7 @@ async def test_pods_that_are_seen_before_their_admission_wait_for_it(home):
 @pytest.mark.parametrize(("preemption", "priority"), [({}, 1000), (WITHIN, 5)])
 async def test_an_invalid_gang_keeps_its_queue_and_priority_under_a_new_leader(home, preemption, priority):
     await create_queue(home, "a", preemption)
-    await home.start(preempt="execute")
+    await home.start()
     await submit(home, "old", "a", 4, 10)
     await submit(home, "new", "a", 4, priority)
     typo = {"metadata": {"annotations": {names.MIN_MEMBER: "two"}}}
@@ -220,7 +220,7 @@ async def test_an_invalid_gang_keeps_its_queue_and_priority_under_a_new_leader(h
 @pytest.mark.slow
 async def test_a_notice_is_withdrawn_when_the_policy_no_longer_allows_the_preemption(home):
     await create_queue(home, "a", WITHIN)
-    await home.start(preempt="execute")
+    await home.start()
     await submit(home, "low", "a", 4)
     notice = {"metadata": {"annotations": {names.NOTICE_PERIOD: "1m"}}}
     await home.api.patch(paths.of("batch/v1", "jobs", "default", "low"), notice, client.MERGE)
@@ -238,7 +238,7 @@ async def test_a_notice_is_withdrawn_when_the_policy_no_longer_allows_the_preemp
 async def test_plain_pods_are_found_without_the_annotation_of_their_workload(home, in_group):
     """Kueue queues each replica of a Deployment as a pod that owns its Workload, and a StatefulSet as a pod group."""
     await create_queue(home, "a")
-    await home.start(preempt="execute")
+    await home.start()
     pod, metadata = live.pod("chat-0"), {"name": "job-chat"}
     if in_group:
         pod["metadata"]["labels"] = {f"{kueue.GROUP}/pod-group-name": "job-chat"}

@@ -78,7 +78,7 @@ def test_pods_that_muster_or_the_last_leader_has_deleted_get_their_job_requeued(
     """A shorter grace period applies only if Muster deletes the pods before the Job controller does."""
 
     async def play(kueue):
-        home, settings = kueue.cluster.home, {"preempt": "execute", "max_grace_s": max_grace_s}
+        home, settings = kueue.cluster.home, {"max_grace_s": max_grace_s}
         for name, gpus in (("maps", 0), ("audio", 16)):
             spec = {"quotas": [{"nominal": gpus}], "namespaces": ["default"]}
             kueue.cluster.create("tenants.muster.dev", {"metadata": {"name": name}, "spec": spec})

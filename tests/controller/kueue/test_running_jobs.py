@@ -156,7 +156,7 @@ async def test_the_next_leader_requeues_the_workload_of_a_gang_that_it_evicts(ho
     await home.start()
     await runs(home, "ring", 1)
     await home.stop()
-    await home.start(preempt="execute")
+    await home.start()
     await fake_kueue.job(home, "urgent", 4, 1000)
     await fake_kueue.admit(home, "urgent", 4)
     assert await fake_kueue.says(home, "ring", kueue.BY_MUSTER) == "Pending"
@@ -190,7 +190,7 @@ async def test_a_job_that_is_not_to_grow_any_more_lacks_nothing(home: live.Clust
 async def preempted(home: live.Cluster, monkeypatch: pytest.MonkeyPatch, less_important: bool) -> dict[str, object]:
     """Have Kueue evict a Job on all nodes for another one; one pod of it does not end."""
     monkeypatch.setattr(live, "LONG_S", 5)
-    await home.start(preempt="execute")
+    await home.start()
     await runs(home, "ring", 4)
     if less_important:
         await home.create(*(live.pod(f"waits-{rank}", "waits", 4) for rank in range(4)))

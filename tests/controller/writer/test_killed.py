@@ -163,9 +163,9 @@ async def test_a_preemption_is_finished(home: live.Cluster, point: str, recreate
         await create(home, *(name for name in new if name not in pods and name.removeprefix("new-") not in pods))
 
     new = [f"new-{name}" for name in MEMBERS if recreated]
-    await killed(home, point, lambda: home.create(*high), preempt="execute")
+    await killed(home, point, lambda: home.create(*high))
     await recreate()
-    await home.start(preempt="execute")
+    await home.start()
     await recreate()
     await whole(home, "high-0", "high-1")
     await home.only("high-0", "high-1", *new)

@@ -226,5 +226,5 @@ async def site(folder: Path, **hardware: Any) -> AsyncIterator[Site]:
         await home.api.patch("/api/v1/nodes/node-a/status", {"status": allocations.READY})
         made = Site(home, own)
         await made.publish()
-        await home.start(preempt="execute")
+        await home.start()
         yield made

@@ -98,7 +98,7 @@ async def rack(folder: Path, *machines: nodes.NodeTopology, static: bool = False
             for name in drivers:
                 await home.api.create("/api/v1/nodes", {"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}})
                 await home.api.patch(f"/api/v1/nodes/{name}/status", {"status": allocations.READY})
-            await home.start(preempt="execute")
+            await home.start()
             await (made := Rack(home, drivers)).publish()
             yield made
     finally:

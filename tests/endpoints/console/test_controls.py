@@ -133,7 +133,7 @@ async def open_incomplete_addresses(page: browser.Page) -> None:
 
 
 async def test_the_victim_of_a_preemption_is_terminating_and_says_so_first(tmp_path: Path, page: browser.Page) -> None:
-    async with live.cluster(tmp_path, "hgx-h100=2") as home, scenes.console(home, page, preempt="execute"):
+    async with live.cluster(tmp_path, "hgx-h100=2") as home, scenes.console(home, page):
         await scenes.running(home, "victim", 2, terminationGracePeriodSeconds=live.LONG_S)
         await scenes.job(home, "urgent", 1, "two", priority=1000)
         terminating = await page.colour("[data-colour=terminating]")

@@ -116,7 +116,7 @@ async def test_nodes_that_are_kept_for_a_gang_are_named_with_who_uses_them(
     home: live.Cluster, asker: questions.Asker
 ) -> None:
     await home.stop()
-    await home.start(port=asker.port, queue="quick")
+    await home.start(port=asker.port)
     await gang(home, "first", 3)
     await home.bound("first-0", "first-1", "first-2")
     await gang(home, "second", 4, expected_seconds="0.001")
@@ -344,7 +344,7 @@ async def test_what_if_reports_who_would_have_to_go_and_changes_nothing(
 async def test_what_if_reports_whether_a_gang_may_take_its_capacity(home: live.Cluster) -> None:
     """It has to be more important, and its class has to let it preempt; a priority may be negative, as in Kubernetes."""
     asker = questions.Asker(questions.free_port())
-    await home.start(preempt="execute", port=asker.port)
+    await home.start(port=asker.port)
     least = live.pod("least")
     least["spec"]["priority"] = -10
     await home.create(least, *(live.pod(f"rest-{i}") for i in range(3)))

@@ -92,7 +92,7 @@ async def test_no_answer_names_what_the_caller_may_not_read(
 ) -> None:
     monkeypatch.setattr(home.api, "create", Rights(home).answer)
     asker = questions.Asker(questions.free_port())
-    await home.start(port=asker.port, protect="explain", preempt="execute", audit_folder=str(tmp_path))
+    await home.start(port=asker.port, protect="explain", audit_folder=str(tmp_path))
     await furnish(home)
     for own in ({"amber"}, {"birch", "cobalt"}):
         answers = await asked(asker, "+".join(sorted(own)))

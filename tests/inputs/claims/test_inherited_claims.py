@@ -91,7 +91,7 @@ def test_a_tenant_keeps_within_its_quota(tmp_path: Path, monkeypatch: pytest.Mon
                 await asyncio.sleep(5)
                 assert _held(cluster) == held, story
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", quotas=True)
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", tenants=True)
 
 
 @pytest.mark.parametrize("lost", ["p-0", "p-1"])
@@ -109,7 +109,7 @@ def test_a_gang_keeps_the_claim_of_a_lost_pod(tmp_path: Path, monkeypatch: pytes
         await asyncio.sleep(200)
         assert _held(cluster) == {"default/gang-g": 6, "default/pod-runs": 2} and _allocated(cluster) == QUOTA
 
-    scenarios.run(tmp_path, monkeypatch, play, quotas=True)
+    scenarios.run(tmp_path, monkeypatch, play, tenants=True)
 
 
 @pytest.mark.parametrize(
@@ -166,7 +166,7 @@ def test_a_pod_that_waits_for_a_newer_one_keeps_no_quota(tmp_path: Path, monkeyp
         await asyncio.sleep(10)
         assert scenarios.running(cluster) == {"b", "old", "new"}
 
-    scenarios.run(tmp_path, monkeypatch, play, quotas=True, preempt="never")
+    scenarios.run(tmp_path, monkeypatch, play, tenants=True, preempt="never")
 
 
 @pytest.mark.parametrize("leads", [True, False], ids=["watched", "between-leaders"])
@@ -205,7 +205,7 @@ def test_an_heir_counts_for_its_tenant_and_is_notified_if_that_exceeds_the_quota
             )
 
     monkeypatch.setattr(episodes, "QUOTAS", {"a": 4, tenant: quota})
-    scenarios.run(tmp_path, monkeypatch, play, quotas=True)
+    scenarios.run(tmp_path, monkeypatch, play, tenants=True)
 
 
 @pytest.mark.parametrize("mark", [names.TENANT, kai.QUEUE, volcano.QUEUE])

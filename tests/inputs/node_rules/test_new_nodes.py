@@ -134,7 +134,7 @@ async def test_others_are_evicted_only_when_a_daemon_set_has_taken_the_capacity(
         await label(second, pool="b" if its_label else "a", make="x")
         await run("daemon", first)
         await run("other", second, "Job")
-        await home.start(preempt="execute")
+        await home.start()
         low, high = live.pod("low"), with_cpus(live.pod("high"), 218)
         low["spec"]["nodeSelector"] = {"pool": "a", "shelf": "top"}
         await home.create(low)

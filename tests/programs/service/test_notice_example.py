@@ -82,7 +82,7 @@ async def test_the_script_saves_on_notice_and_resumes_after_the_eviction(tmp_pat
     (tmp_path / "token").write_text("test")
     (tmp_path / "notice").write_text("")
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
-        await home.start(preempt="execute", max_notice_s=3600, max_grace_s=0)
+        await home.start(max_notice_s=3600, max_grace_s=0)
         await home.create(live.pod("train", "train", 1, notice_period="1h"))
         await home.bound("train")
         url = f"{home.server.url}/api/v1/namespaces/default/pods/train"

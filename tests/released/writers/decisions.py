@@ -74,7 +74,7 @@ DAY = episodes.Episode(
     + [("pause", 30), ("broken", N0, False), ("succeed", "urgent"), ("pause", 60), ("resize", "owner", 3)]
     + [("pause", 60), ("drain", N1), ("pause", 120), ("cordon", N1, False), ("remove", N2), ("pause", 200)]
     + [("return", N2), ("pause", 100), ("end", "elastic"), ("pause", 60)],
-    {"queue": "quick", "preempt": "execute", "quotas": True},
+    {"queue": "quick", "preempt": "execute", "tenants": True},
 )
 
 

@@ -52,13 +52,11 @@ async def built(case: Case, folder: Path) -> AsyncIterator[Site]:
         hosts, asker = await nodes(home), questions.Asker(questions.free_port())
         await _install(home, case)
         await _furnish(home, case, hosts)
-        quotas = folder / "quotas.yaml"
-        others = (
-            "{name: earlier, namespaces: ['*'], nominal: 32}, {name: guest, namespaces: ['*'], nominal: 0, borrow: 32}"
-        )
-        tenants = f"[{others}, {{name: research, namespaces: ['*'], nominal: {case.quota}, borrow: 0}}]"
-        quotas.write_text(f"apiVersion: {names.API_VERSION}\nkind: Quotas\nspec: {{tenants: {tenants}}}\n")
-        await home.start(port=asker.port, preempt="execute", quotas=str(quotas) if case.quota else "")
+        if case.quota:
+            await home.add_tenant("earlier", 32)
+            await home.add_tenant("guest", 0, borrow=32)
+            await home.add_tenant("research", case.quota)
+        await home.start(port=asker.port)
         for number, (node, template) in enumerate(case.running):
             pod = _pod(f"old-{number}", template)
             if case.quota:

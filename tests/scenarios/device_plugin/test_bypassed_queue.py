@@ -44,7 +44,7 @@ def test_a_job_from_before_the_label_costs_no_other_job_its_gpus_and_is_named():
         over = await site.train("over", 20, 8, ignores_disruptions=True)
         site.managed = True
         await site.label_again()
-        await site.cluster.home.start(preempt="execute")
+        await site.cluster.home.start()
         assert len(over.running()) == 14
         tenant(site, "other", nominal=64)
         own = await site.train("own", 2, 8, labels={names.TENANT: "other"})
@@ -57,7 +57,7 @@ def test_a_job_from_before_the_label_costs_no_other_job_its_gpus_and_is_named():
         await site.wait(20)
         assert len(own.running()) == len(proper.running()) == 2 and not site.events("GangEvicted")
 
-    sites.run(play, "a" * 16, preempt="execute")
+    sites.run(play, "a" * 16)
 
 
 @pytest.mark.regression
@@ -71,7 +71,7 @@ def test_a_service_preempts_as_soon_as_the_pending_pod_is_gone():
         await site.wait(30)
         assert chat.ready()
 
-    sites.run(play, "a", preempt="execute")
+    sites.run(play, "a")
 
 
 @pytest.mark.parametrize(
@@ -95,7 +95,7 @@ def test_a_preemption_that_helps_takes_place(victims, needs, stray):
         await site.wait(30)
         assert urgent.running() and sum(each.jobs[0].has_lost_pods for each in lower) == 1
 
-    sites.run(play, "ab"[: sum(pods * gpus for pods, gpus in victims) // 8], preempt="execute")
+    sites.run(play, "ab"[: sum(pods * gpus for pods, gpus in victims) // 8])
 
 
 async def lend_all(site, nodes):
@@ -125,7 +125,7 @@ def test_an_obstacle_counts_although_a_full_cluster_hides_it(spec, protects):
         await site.train("own", 1, 8, labels={names.TENANT: "other"})
         assert bool(lent.running()) is protects
 
-    sites.run(play, "a", preempt="execute")
+    sites.run(play, "a")
 
 
 @pytest.mark.regression
@@ -146,7 +146,7 @@ def test_one_pending_pod_delays_a_reclaim_only_by_minutes(serves, monkeypatch):
         assert own.ready() if serves else own.running()
         assert sum(len(each.running()) for each in lent) == 1
 
-    sites.run(play, "aaa", preempt="execute")
+    sites.run(play, "aaa")
 
 
 def test_a_pod_that_waits_for_its_volume_protects_nobody():
@@ -156,7 +156,7 @@ def test_a_pod_that_waits_for_its_volume_protects_nobody():
         await site.train("urgent", 1, 8)
         assert not low.running()
 
-    sites.run(play, "a", preempt="execute")
+    sites.run(play, "a")
 
 
 @pytest.mark.parametrize("competes", [False, True])
@@ -169,7 +169,7 @@ def test_a_gang_preempts_for_a_lost_pod_only_if_that_gets_the_gpus(competes):
         await site.wait(60)
         assert (len(low.running()), len(train.running())) == ((1, 1) if competes else (0, 2))
 
-    sites.run(play, "aaa", preempt="execute")
+    sites.run(play, "aaa")
 
 
 @pytest.mark.parametrize("competes", [False, True])

@@ -30,7 +30,7 @@ def test_a_quota_of_one_gpu_runs_seven_slices_of_an_h100_nvl(tmp_path, monkeypat
         await asyncio.sleep(30)
         assert used(cluster, resource) == {node: 7}
 
-    scenarios.run(tmp_path, monkeypatch, play, fleet(1), quotas=True)
+    scenarios.run(tmp_path, monkeypatch, play, fleet(1), tenants=True)
 
 
 @pytest.mark.parametrize(("order", "replicas", "count"), [(1, 4, 1), (-1, 4, 2), (-1, 2, 1)])

@@ -174,7 +174,7 @@ def test_a_gang_that_waits_for_its_victims_yields_only_to_a_higher_priority():
         assert extender(site).filter(await queued(site, priority=100), ["a0"]).feasible == []
         assert extender(site).filter(await queued(site, priority=101), ["a0"]).feasible == ["a0"]
 
-    sites.run(play, "a", preempt="execute")
+    sites.run(play, "a")
 
 
 @pytest.mark.parametrize(("notes", "losses"), [({names.MIN_MEMBER: "4"}, [4]), ({names.MIN_MEMBER: "2"}, [1, 2, 4])])
@@ -237,7 +237,7 @@ def test_a_standby_lets_a_planned_pod_preempt_one_pod_of_an_older_job(monkeypatc
         node = extender(site).plans[pod.metadata.uid]
         victims = {node: uids(site, node)}
         await home.stop()
-        await home.start(leader_elect=True, preempt="execute")
+        await home.start(leader_elect=True)
         await site.wait(4)
         async with standbys.second(home, monkeypatch) as standby:
             await site.wait(2)
@@ -246,4 +246,4 @@ def test_a_standby_lets_a_planned_pod_preempt_one_pod_of_an_older_job(monkeypatc
             assert standby.scheduler.decisions().preempt(pod, victims) == victims, "a standby"
 
     monkeypatch.setattr(app, "LEASE", {"lease_s": 600, "renew_s": 500.0, "retry_s": 0.5})
-    sites.run(play, "aa", managed=False, preempt="execute")
+    sites.run(play, "aa", managed=False)

@@ -57,7 +57,7 @@ def test_a_quota_counts_the_gpus(tmp_path, monkeypatch):
         await asyncio.sleep(30)
         assert invariants.records(cluster)["job-second"][1] == "TenantQuotaExceeded"
 
-    scenarios.run(tmp_path, monkeypatch, play, fleet(3), quotas=True)
+    scenarios.run(tmp_path, monkeypatch, play, fleet(3), tenants=True)
 
 
 def test_a_preemptor_stays_gated_until_its_victims_are_gone(tmp_path, monkeypatch):

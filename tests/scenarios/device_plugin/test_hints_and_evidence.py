@@ -90,7 +90,7 @@ def test_notices_are_avoided_but_nobody_is_preempted_for_that():
         chat = await site.serve("chat", 1, priority=1000)
         assert len(nodes_of(train) - noticed) == 4 and len(chat.ready()) == 1 and not site.events("GangEvicted")
 
-    sites.run(play, "a" * 8, preempt="execute")
+    sites.run(play, "a" * 8)
 
 
 @pytest.mark.parametrize(

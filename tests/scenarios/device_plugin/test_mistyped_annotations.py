@@ -33,7 +33,7 @@ def test_it_counts_against_its_quota_after_a_restart(tmp_path, monkeypatch):
         assert (records["job-train"][1], records["job-second"][1]) == ("Invalid", "TenantQuotaExceeded")
         assert scenarios.running_pods(cluster) == before
 
-    scenarios.run(tmp_path, monkeypatch, play, fleet(3), quotas=True)
+    scenarios.run(tmp_path, monkeypatch, play, fleet(3), tenants=True)
 
 
 def test_it_counts_against_its_quota_after_losing_a_pod(tmp_path, monkeypatch):
@@ -44,7 +44,7 @@ def test_it_counts_against_its_quota_after_losing_a_pod(tmp_path, monkeypatch):
         await asyncio.sleep(1800)
         assert scenarios.running_pods(cluster) == {stays}
 
-    scenarios.run(tmp_path, monkeypatch, play, fleet(4), quotas=True)
+    scenarios.run(tmp_path, monkeypatch, play, fleet(4), tenants=True)
 
 
 @pytest.mark.parametrize(("preemptible", "runs"), [("true", "urgent"), ("false", "train"), ("no", "train")])
@@ -133,4 +133,4 @@ def test_a_service_and_a_jobset_in_stages_run_through_a_typo_and_its_correction(
         assert scenarios.running_pods(site.cluster) == before
         site.assert_settled()
 
-    sites.run(play, "aaaaa", preempt="execute")
+    sites.run(play, "aaaaa")

@@ -239,7 +239,7 @@ def test_a_preemptor_gets_aligned_gpus(tmp_path, monkeypatch, is_full):
         await asyncio.sleep(400)
         assert is_running(cluster, "urgent") and not kubelets.rejected
 
-    run(tmp_path, monkeypatch, play, 1, preempt="execute")
+    run(tmp_path, monkeypatch, play, 1)
 
 
 def test_an_owner_reclaims_aligned_gpus_in_a_full_cluster(tmp_path, monkeypatch):
@@ -258,4 +258,4 @@ def test_an_owner_reclaims_aligned_gpus_in_a_full_cluster(tmp_path, monkeypatch)
         await asyncio.sleep(400)
         assert is_running(cluster, "owed") and not kubelets.rejected
 
-    run(tmp_path, monkeypatch, play, 1, preempt="execute")
+    run(tmp_path, monkeypatch, play, 1)

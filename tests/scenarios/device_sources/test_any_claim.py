@@ -24,7 +24,7 @@ GPU, FUNCTION = exactly("gpu", NVIDIA), exactly("function", SRIOV)
 @pytest.fixture
 def play(tmp_path, monkeypatch):
     """Return a function that runs a scenario in a cluster that has Tenants and no nodes yet."""
-    return lambda scene, **settings: scenarios.run(tmp_path, monkeypatch, scene, "", quotas=True, **settings)
+    return lambda scene, **settings: scenarios.run(tmp_path, monkeypatch, scene, "", tenants=True, **settings)
 
 
 def gpus(**attributes):
@@ -148,7 +148,7 @@ def test_a_function_is_given_once_and_a_preemptor_waits_until_it_is_free(play, n
         await asyncio.sleep(60)
         assert scenarios.running(cluster) == {"second", "urgent"} and devices(cluster, "urgent")[0][1] == "vf-0-0"
 
-    play(scene, preempt="execute")
+    play(scene)
 
 
 def test_a_function_that_kube_scheduler_has_allocated_is_not_given_again(play):

@@ -38,7 +38,7 @@ NUMA = "resource.kubernetes.io/numaNode"
 @pytest.fixture
 def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[Play], None]:
     """Return a function that plays a story on two nodes."""
-    return functools.partial(scenarios.run, tmp_path, monkeypatch, fleet="hgx-h100=2", preempt="execute")
+    return functools.partial(scenarios.run, tmp_path, monkeypatch, fleet="hgx-h100=2")
 
 
 async def start(cluster: MockCluster, name: str, template: int, pods: int = 1, **more) -> list[tuple[str, str]]:

@@ -95,7 +95,7 @@ async def _site(
             )
         if managed:
             await home.manage()
-            cluster.settings = {"preempt": "execute", "node_autoscaler": "karpenter"} | settings
+            cluster.settings = {"node_autoscaler": "karpenter"} | settings
             await home.start(**cluster.settings)
         yield Site(cluster, managed, limit)
 

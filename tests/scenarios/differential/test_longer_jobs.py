@@ -33,7 +33,7 @@ def test_the_long_job_yields_once_and_returns(restart_s):
             in message
         )
 
-    sites.run(play, "a", preempt="execute")
+    sites.run(play, "a")
 
 
 @pytest.mark.regression
@@ -51,7 +51,7 @@ def test_after_an_eviction_the_long_job_runs_undisturbed_for_twice_as_long(resta
         assert second.running()
         assert site.cluster.get("gangplacements.muster.dev", "job-long")["spec"]["evictions"] == 2
 
-    sites.run(play, "a", preempt="execute")
+    sites.run(play, "a")
 
 
 @pytest.mark.parametrize("restart_s", [None, 10])
@@ -65,7 +65,7 @@ def test_no_job_yields_to_one_that_was_evicted(restart_s):
         await site.wait_with_restart(150, restart_s)
         assert long.running() and not again.running() and len(set(site.events("GangEvicted"))) == 1
 
-    sites.run(play, "aa", preempt="execute")
+    sites.run(play, "aa")
 
 
 @pytest.mark.parametrize("pods", [1, 2])
@@ -77,4 +77,4 @@ def test_the_status_names_the_first_hour_only_if_its_end_lets_the_short_job_star
         message = site.cluster.get("gangplacements.muster.dev", "job-short")["status"]["message"]
         assert ("for at least an hour: Job default/long at " in message) == (pods == 1), message
 
-    sites.run(play, "aa", preempt="execute")
+    sites.run(play, "aa")

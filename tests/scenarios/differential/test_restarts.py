@@ -167,7 +167,7 @@ async def play(history: list[Change], restarts: bool, site: sites.Site) -> list[
 def outcomes_of(history: list[Change], restarts: bool) -> list[dict[str, tuple[int, int]]]:
     # A new leader forgets the runs since the last save, and these leaders last less than the usual minute.
     with mock.patch.object(saved_state, "REST_S", 1.0):
-        return sites.run(functools.partial(play, history, restarts), NODES, preempt="execute", **cases.RECOVERING)
+        return sites.run(functools.partial(play, history, restarts), NODES, **cases.RECOVERING)
 
 
 @pytest.mark.parametrize("seed", [pytest.param(seed, marks=[pytest.mark.proof] * (seed in IN_CI)) for seed in SEEDS])

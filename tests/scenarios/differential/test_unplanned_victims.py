@@ -47,7 +47,7 @@ def test_as_many_pods_start_and_are_preempted_as_without_muster(monkeypatch, kin
         return len(running()), checks(site), len(first.intersection(map(name_of, running())))
 
     false_signals.add(monkeypatch, lambda _: trouble == "false signal", lambda _: trouble == "false signal")
-    without, managed = (sites.run(play, "aaaa", managed, preempt="execute") for managed in (False, True))
+    without, managed = (sites.run(play, "aaaa", managed) for managed in (False, True))
     assert managed == without == ((2, 1, 1) if trouble == "missing node" else (2, 2, 2))
 
 
@@ -59,7 +59,7 @@ def test_a_sweep_that_has_started_on_free_gpus_grows_as_far_as_it_can():
         await site.wait(60)
         assert len(job.running()) == 3 and not job.jobs[0].has_lost_pods
 
-    sites.run(play, "aaa", preempt="execute")
+    sites.run(play, "aaa")
 
 
 @pytest.mark.parametrize(
@@ -94,7 +94,7 @@ def test_only_what_another_tenant_borrows_is_preempted_and_only_within_quota(our
         assert (checks(site), len(service.ready())) == (left, 2 - left)
         assert theirs < 16 or "count against another tenant" in status(site)
 
-    sites.run(play, "aa", preempt="execute")
+    sites.run(play, "aa")
 
 
 def test_a_budget_that_would_turn_kube_scheduler_on_a_planned_pod_keeps_the_gang_gated():
@@ -113,7 +113,7 @@ def test_a_budget_that_would_turn_kube_scheduler_on_a_planned_pod_keeps_the_gang
         await site.wait(24)
         assert service.ready() and firm.running()
 
-    sites.run(play, "a", preempt="execute")
+    sites.run(play, "a")
 
 
 def test_kube_scheduler_gets_the_pod_only_once_the_planned_victim_is_gone():
@@ -125,7 +125,7 @@ def test_kube_scheduler_gets_the_pod_only_once_the_planned_victim_is_gone():
         await site.wait(30)
         assert list(map(name_of, service.ready())) == ["urgent-r1-00001"]
 
-    sites.run(play, "a", preempt="execute")
+    sites.run(play, "a")
 
 
 def test_a_scheduler_that_does_not_preempt_costs_one_pod_for_the_node(monkeypatch):
@@ -136,7 +136,7 @@ def test_a_scheduler_that_does_not_preempt_costs_one_pod_for_the_node(monkeypatc
         assert checks(site) == 1 and list(map(name_of, service.active())) == ["urgent-r1-00002"]
 
     monkeypatch.setattr(node_pools, "_preempt", lambda *_: "")
-    sites.run(play, "a", preempt="execute")
+    sites.run(play, "a")
 
 
 def test_the_message_names_the_pods_that_fill_the_tenants_own_quota():
@@ -150,4 +150,4 @@ def test_the_message_names_the_pods_that_fill_the_tenants_own_quota():
         await site.wait(10)
         assert service.ready()
 
-    sites.run(play, "a", preempt="execute")
+    sites.run(play, "a")

@@ -32,7 +32,7 @@ KNOWN = {
         + [("submit", Gang("runs", "bare", 1, 2, 1000, "a")), ("pause", 5)]
         + [("submit", Gang("due", "owned", 2, 8, 1000, "a", least=2)), ("settle",), ("end", "short"), ("settle",)]
         + [("submit", Gang("small", "group", 1, 8, 0, "a")), ("settle",)],
-        {"queue": "quick", "quotas": True},
+        {"queue": "quick", "tenants": True},
     ),
     "a-node-lost-while-all-successors-wait-for-their-devices": episodes.Episode(
         "hgx-h100=2",
@@ -77,7 +77,7 @@ KNOWN = {
         "dgx-a100=3",
         [("submit", Gang("job", "job", 2, 8, 1000, "b")), ("pause", 30), ("submit", Gang("full", "bare", 1, 8, 0, "a"))]
         + [("pause", 30), ("drain", N0), ("drain", N1), ("submit", Gang("late", "bare", 2, 8, 0, "b")), ("settle",)],
-        {"quotas": True},
+        {"tenants": True},
     ),
     "a-quota-that-is-used-on-devices-which-are-not-published": episodes.Episode(
         "hgx-h100=4",
@@ -85,7 +85,7 @@ KNOWN = {
         + [("submit", Gang("waits", "bare", 1, 8, tenant="a")), ("pause", 30)]
         + [("withdraw", node) for node in (N0, N1, N2)]
         + [("settle",)],
-        {"quotas": True},
+        {"tenants": True},
     ),
     "devices-that-were-kept-for-a-worker-beside-a-driver": episodes.Episode(
         "hgx-h100=2",
@@ -144,13 +144,13 @@ KNOWN = {
         "hgx-h100=3",
         [("submit", Gang("runs", "bare", 2, 8, tenant="a")), ("pause", 30)]
         + [("submit", Gang("waits", "bare", 2, 2, tenant="a")), ("settle",)],
-        {"quotas": True, "patience_s": 600.0},
+        {"tenants": True, "patience_s": 600.0},
     ),
     "a-small-gang-leaves-the-quota-to-one-that-has-waited-too-long": episodes.Episode(
         "hgx-h100=3",
         [("submit", Gang("runs", "bare", 1, 8, tenant="a")), ("submit", Gang("wide", "bare", 2, 8, tenant="a"))]
         + [("pause", 400), ("submit", Gang("small", "bare", 1, 8, tenant="a")), ("settle",)],
-        {"quotas": True, "patience_s": 100.0},
+        {"tenants": True, "patience_s": 100.0},
     ),
     "a-gang-that-has-waited-too-long-gets-its-quota-by-the-loss-of-a-node": episodes.Episode(
         "hgx-h100=3",
@@ -160,7 +160,7 @@ KNOWN = {
             ("submit", Gang("runs", "bare", 1, 4, 0, "b")),
         ]
         + [("submit", Gang("waits", "bare", 2, 4, tenant="a")), ("pause", 400), ("remove", N1), ("settle",)],
-        {"quotas": True, "patience_s": 100.0},
+        {"tenants": True, "patience_s": 100.0},
     ),
     "the-driver-of-an-evicted-gang-without-a-controller-hangs": episodes.Episode(
         "hgx-h100=5",
@@ -170,7 +170,7 @@ KNOWN = {
         ]
         + [("pause", 0.02), ("ready", N2, False), ("pause", 400), ("succeed", "gone", 1), ("ready", N0, False)]
         + [("remove", N1), ("settle",)],
-        {"quotas": True},
+        {"tenants": True},
     ),
     "nodes-are-kept-after-a-later-gang-was-refused": episodes.Episode(
         "hgx-h100=2",
@@ -183,7 +183,7 @@ KNOWN = {
         [("submit", Gang("ends", "bare", 1, 8, tenant="a")), ("submit", Gang("runs", "bare", 2, 8, tenant="b"))]
         + [("pause", 30), ("submit", Gang("wide", "bare", 2, 8, tenant="a")), ("pause", 400), ("end", "ends")]
         + [("settle",)],
-        {"quotas": True, "patience_s": 100.0},
+        {"tenants": True, "patience_s": 100.0},
     ),
     "an-evicted-pod-without-a-controller-hangs": episodes.Episode(
         "hgx-h100=2",
@@ -215,14 +215,14 @@ KNOWN = {
         "hgx-h100=5",
         [("submit", Gang(name, "bare", size, 8, tenant="a", group="both", together=5)) for name, size in PARTS]
         + [("settle",)],
-        {"groups": True, "quotas": True},
+        {"groups": True, "tenants": True},
     ),
     "a-pod-hangs-of-a-deleted-gang-whose-quota-another-has-taken": episodes.Episode(
         "hgx-h100=3",
         [("submit", Gang("gone", "owned", 2, 4, tenant="a")), ("pause", 30), ("linger", "gone", 1), ("end", "gone")]
         + [("pause", 1), ("submit", Gang("vip", "bare", 2, 8, 1000, "a")), ("pause", 30)]
         + [("submit", Gang("waits", "job", 1, 8, tenant="a")), ("settle",)],
-        {"quotas": True, "preempt": "execute"},
+        {"tenants": True, "preempt": "execute"},
     ),
 }
 """Days on which something was wrong once."""
@@ -349,7 +349,7 @@ async def test_both_gangs_of_a_group_report_that_no_quota_holds_them(
 ) -> None:
     """The second is first seen while devices are kept for the other."""
     mock_clusters.quiet_scheduler(monkeypatch)
-    async with episodes.running_cluster(tmp_path, "hgx-h100=3", {"groups": True, "quotas": True}) as cluster:
+    async with episodes.running_cluster(tmp_path, "hgx-h100=3", {"groups": True, "tenants": True}) as cluster:
         cluster.submit(Gang("runs", "bare", 1, 8, tenant="a"))
         await asyncio.sleep(30)
         for name, size in PARTS:
@@ -382,7 +382,7 @@ async def test_a_pod_that_comes_back_with_its_node_is_adopted_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tainted: bool
 ) -> None:
     mock_clusters.quiet_scheduler(monkeypatch)
-    async with episodes.running_cluster(tmp_path, "hgx-h100=3", {"quotas": True}) as cluster:
+    async with episodes.running_cluster(tmp_path, "hgx-h100=3", {"tenants": True}) as cluster:
         cluster.taint(N2, mock_clusters.CORDONED, True)
         cluster.submit(Gang("job", "job", 2, 8, tenant="a"))
         await asyncio.sleep(30)

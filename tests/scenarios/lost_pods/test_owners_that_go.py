@@ -133,7 +133,7 @@ async def test_pods_that_outlive_their_job_run_on_without_a_conflict(tmp_path: P
 async def test_the_evicted_stages_of_a_jobset_start_again_only_with_capacity_for_both(tmp_path: Path) -> None:
     async with live.cluster(tmp_path) as home:
         await jobset.define(home.api)
-        await home.start(preempt="execute")
+        await home.start()
         stages = [replicated("data", 2), replicated("workers", 2, dependsOn=[{"name": "data", "status": "Ready"}])]
         for stage in stages:
             stage["template"]["spec"]["template"]["spec"] = live.pod("any", gated=False)["spec"]

@@ -109,7 +109,7 @@ def test_a_gang_that_is_preempted_meanwhile_does_not_hang():
         await recovers(site, job, lost, 120)
         assert urgent.end == "Completed"
 
-    run(play, preempt="execute")
+    run(play)
 
 
 @pytest.mark.parametrize("finalizers", [[], ["example.com/keep"]])

@@ -613,10 +613,6 @@ def test_a_pod_group_that_gets_no_pods_without_volcano_is_told_so(lived: Play) -
 def test_what_is_non_preemptible_in_the_words_of_kai_borrows_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, queue: str
 ) -> None:
-    tenants = [{"name": name, "namespaces": ["*"], "nominal": 16, "borrow": 16} for name in "ab"]
-    quotas = tmp_path / "tenants.yaml"
-    quotas.write_text(json.dumps({"apiVersion": names.API_VERSION, "kind": "Quotas", "spec": {"tenants": tenants}}))
-
     async def submit(cluster: mock_clusters.MockCluster, name: str, size: int, **spec: str) -> None:
         cluster.create(STORAGE[KAI], {"metadata": {"name": name}, "spec": {"minMember": size, "queue": "a", **spec}})
         for index in range(size):
@@ -628,7 +624,8 @@ def test_what_is_non_preemptible_in_the_words_of_kai_borrows_nothing(
         await asyncio.sleep(30)
 
     async def play(cluster: mock_clusters.MockCluster) -> None:
-        cluster.settings["quotas"] = str(quotas)
+        for name in "ab":
+            cluster.add_tenant(name, 16, borrow=16)
         await serve(cluster, KAI)
         await submit(cluster, "huge", 3, preemptibility="non-preemptible")
         assert not started(cluster, "huge") and "does not borrow" in said(cluster)

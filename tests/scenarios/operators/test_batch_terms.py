@@ -5,7 +5,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import yaml
 
 from scheduler.core.model import names
 from scheduler.inputs.workloads.operators import kai, volcano
@@ -116,17 +115,11 @@ def test_a_job_starts_with_its_minimum_for_kai(
 def test_the_owner_of_a_quota_learns_which_borrower_stays(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, idle: int, size: int, named: bool
 ) -> None:
-    tenants = [
-        {"name": "a", "namespaces": ["*"], "nominal": 8, "borrow": 8},
-        {"name": "b", "namespaces": ["*"], "nominal": 8 * size},
-        {"name": "c", "namespaces": ["*"], "nominal": idle},
-    ]
-    quotas = tmp_path / "own.yaml"
-    quotas.write_text(yaml.safe_dump({"apiVersion": names.API_VERSION, "kind": "Quotas", "spec": {"tenants": tenants}}))
-
     async def play(cluster: mock_clusters.MockCluster) -> None:
-        cluster.settings["quotas"] = str(quotas)
-        await cluster.restart()
+        cluster.add_tenant("a", 8, borrow=8)
+        cluster.add_tenant("b", 8 * size)
+        cluster.add_tenant("c", idle)
+        await asyncio.sleep(5)
         for gang in ("first", "second"):
             cluster.submit(mock_clusters.Gang(gang, "job", 1, 8, priority=9, tenant="a"))
             await asyncio.sleep(10)

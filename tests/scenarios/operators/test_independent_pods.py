@@ -56,7 +56,7 @@ def test_the_pods_have_the_tenant_and_the_annotations_of_their_job(tmp_path, mon
         await asyncio.sleep(10)
         assert not len(machine(cluster).placed_gangs) and not invariants.records(cluster)
 
-    scenarios.run(tmp_path, monkeypatch, play, fleet(3), quotas=True)
+    scenarios.run(tmp_path, monkeypatch, play, fleet(3), tenants=True)
 
 
 @pytest.mark.parametrize(("parallelism", "upgrade"), [(2, True), (3, True), (2, False)])

@@ -81,7 +81,7 @@ def cluster(tmp_path, monkeypatch):
 
     @asynccontextmanager
     async def with_owner(item, nodes):
-        settings = {"preempt": "execute", "extended_resources": "nvidia.com/gpu=gpu.muster.dev"}
+        settings = {"extended_resources": "nvidia.com/gpu=gpu.muster.dev"}
         async with episodes.running_cluster(tmp_path, f"hgx-h100={nodes}", settings) as mock_cluster:
             await custom_resources.install(mock_cluster.home, item["apiVersion"], item["kind"])
             await mock_cluster.restart()

@@ -15,10 +15,8 @@ from tests.support import live, mock_clusters, scenarios
 from tests.support.scenarios import message, running_pods
 
 
-async def with_quota(cluster, tmp_path, gpus):
-    tenants = f"[{{name: team, namespaces: [default], nominal: {gpus}, borrow: 0}}]"
-    (tmp_path / "own.yaml").write_text(f"apiVersion: muster.dev/v1alpha1\nkind: Quotas\nspec: {{tenants: {tenants}}}\n")
-    cluster.settings["quotas"] = str(tmp_path / "own.yaml")
+async def with_quota(cluster, gpus):
+    cluster.add_tenant("team", gpus)
     await serve(cluster, VOLCANO)
 
 
@@ -110,7 +108,7 @@ def test_the_gpus_of_a_job_are_kept_for_its_next_pods_while_its_pod_group_exists
 @pytest.mark.parametrize("pause_s", [0, 1, 3])
 def test_a_job_that_runs_in_part_gets_its_own_gpus_at_once_when_all_pods_are_made_anew(tmp_path, monkeypatch, pause_s):
     async def play(cluster):
-        await with_quota(cluster, tmp_path, 8)
+        await with_quota(cluster, 8)
         cluster.create(STORAGE[VOLCANO], {"metadata": {"name": "g"}, "spec": {"minMember": 1, "queue": "team"}})
         for name in "abcd":
             member(cluster, name, claim="gpus-4")
@@ -163,7 +161,7 @@ def test_drivers_are_held_back_also_beside_an_application_or_a_node_that_is_out_
 @pytest.mark.parametrize(("quota", "gpus", "started"), [(2, 1, "a"), (16, 4, "a"), (3, 1, "ab")])
 def test_a_driver_takes_no_gpus_that_the_executors_of_an_earlier_one_need(tmp_path, monkeypatch, quota, gpus, started):
     async def play(cluster):
-        await with_quota(cluster, tmp_path, quota)
+        await with_quota(cluster, quota)
         for name in "ab":
             spec = {"minMember": 1, "queue": "team", "minResources": {"nvidia.com/gpu": str(2 * gpus)}}
             cluster.create(STORAGE[VOLCANO], {"metadata": {"name": name}, "spec": spec})

@@ -24,7 +24,7 @@ async def says(home: live.Cluster, reason: str, text: str) -> None:
 @pytest.mark.parametrize("saved", ["a", "b"])
 async def test_the_younger_gang_leaves_whichever_has_saved(tmp_path: Path, saved: str) -> None:
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
-        await home.start(preempt="execute")
+        await home.start()
         await home.create(live.pod("a", "a", 1))
         await home.bound("a")
         placed_gangs = home.scheduler.loop.machine.placed_gangs  # type: ignore[union-attr]

@@ -8,9 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import yaml
 
-from scheduler.core.model import names
 from tests.support import clocks, episodes, invariants, mock_clusters, scenarios, steps
 from tests.support.live import template
 from tests.support.mock_clusters import Gang
@@ -28,18 +26,12 @@ def live(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Live:
     def run(play: Play, nodes: int, tenants: dict[str, tuple[int, int]] | None = None, **given: Any) -> None:
         async def with_quotas(cluster: mock_clusters.MockCluster) -> None:
             if tenants:
-                rows = [
-                    {"name": name, "namespaces": ["*"], "nominal": own, "borrow": more}
-                    for name, (own, more) in tenants.items()
-                ]
-                document = {"apiVersion": names.API_VERSION, "kind": "Quotas", "spec": {"tenants": rows}}
-                (tmp_path / "tenants.yaml").write_text(yaml.safe_dump(document))
-                cluster.settings["quotas"] = str(tmp_path / "tenants.yaml")
-                await cluster.restart()
+                for name, quota in tenants.items():
+                    cluster.add_tenant(name, *quota)
+                await asyncio.sleep(5)
             await play(cluster)
 
-        settings = {"preempt": "execute", "queue": "quick"} | given
-        scenarios.run(tmp_path, monkeypatch, with_quotas, f"hgx-h100={nodes}", **settings)
+        scenarios.run(tmp_path, monkeypatch, with_quotas, f"hgx-h100={nodes}", **given)
 
     return run
 

@@ -14,7 +14,7 @@ async def test_a_budget_counts_pods_that_left_before_its_controller_does(tmp_pat
     """Three important pods come at once; the status of the budget says all the time that one pod may go."""
     async with live.cluster(tmp_path, "hgx-h100=4") as home:
         await home.api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), DEFINITION)
-        await home.start(preempt="execute")
+        await home.start()
         pods = [live.pod(name) for name in ("a-0", "a-1", "b-0", "b-1")]
         for pod in pods:
             pod["metadata"]["labels"] = {"app": pod["metadata"]["name"][0]}
@@ -46,7 +46,7 @@ async def test_the_gang_that_its_budget_protects_stays(tmp_path: Path, spared: s
     async with live.cluster(tmp_path, "hgx-h100=4") as home:
         await home.api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), DEFINITION)
         budgets = paths.of("policy/v1", "poddisruptionbudgets", "default")
-        await home.start(preempt="execute")
+        await home.start()
         for app in ("a", "b"):
             await home.api.create(budgets, budget(app, 1 if app == spared else 2))
             pods = [live.pod(f"{app}-{i}", app, 2) for i in range(2)]
@@ -72,7 +72,7 @@ async def test_the_gang_that_its_budget_protects_stays(tmp_path: Path, spared: s
 async def test_a_sandbox_that_somebody_uses_stays(tmp_path: Path) -> None:
     """A warm one leaves first, though it has run for longer."""
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
-        await home.start(preempt="execute")
+        await home.start()
         there = await home.api.get(paths.of(paths.RESOURCE, "resourceclaimtemplates", "default", "eight"))
         owner = {"apiVersion": "agents.x-k8s.io/v1beta1", "kind": "Sandbox", "controller": True}
         for name, label in (("warm", "warm-pool-sandbox"), ("used", "claim-uid")):
@@ -92,7 +92,7 @@ async def test_a_sandbox_that_somebody_uses_stays(tmp_path: Path) -> None:
 async def test_of_equals_the_pod_of_a_daemon_set_stays(tmp_path: Path, priority: int, stays: str) -> None:
     """It has less to lose, but its successor could run on no other node."""
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
-        await home.start(preempt="execute")
+        await home.start()
         there = await home.api.get(paths.of(paths.RESOURCE, "resourceclaimtemplates", "default", "eight"))
         owner = {"apiVersion": "apps/v1", "controller": True, "uid": there["metadata"]["uid"]}
         for kind, claim, own in (("ReplicaSet", "four", priority), ("DaemonSet", "one", 0)):

@@ -25,16 +25,11 @@ def pod(cluster, name, gang, gpus, cpu, node=""):
 
 @pytest.fixture
 def lived(tmp_path, monkeypatch):
-    quotas = tmp_path / "own.yaml"
-    tenants = (
-        "[{name: owner, namespaces: ['*'], nominal: 24}, {name: guest, namespaces: ['*'], nominal: 0, borrow: 24}]"
-    )
-    quotas.write_text(f"apiVersion: muster.dev/v1alpha1\nkind: Quotas\nspec: {{tenants: {tenants}}}\n")
-
     def live_with(play, nodes):
         async def with_quotas(cluster):
-            cluster.settings["quotas"] = str(quotas)
-            await cluster.restart()
+            cluster.add_tenant("owner", 24)
+            cluster.add_tenant("guest", 0, borrow=24)
+            await asyncio.sleep(5)
             await play(cluster, *sorted(node["metadata"]["name"] for node in cluster.of("nodes")))
 
         scenarios.run(tmp_path, monkeypatch, with_quotas, f"hgx-h100={nodes}")

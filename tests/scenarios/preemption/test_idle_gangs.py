@@ -14,7 +14,7 @@ from tests.support import scenarios
 pytestmark = pytest.mark.regression
 
 IDLE, BUSY = readings.Reading(8, 0, 0, 70, 0), readings.Reading(8, 100, 100, 600, 0)
-SETTINGS = {"prometheus": "http://127.0.0.1:9", "idle_after": "1m", "idle_startup": "0", "preempt": "execute"}
+SETTINGS = {"prometheus": "http://127.0.0.1:9", "idle_after": "1m", "idle_startup": "0"}
 
 
 def serve(monkeypatch, cluster, **by_gang):

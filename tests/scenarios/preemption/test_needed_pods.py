@@ -109,7 +109,7 @@ def test_a_victim_loses_these_pods_and_gets_them_back(tmp_path, name, restarts):
         assert low.nodes().keys() == before.keys() and sorted(low.lost) == case.lost.split()
         site.assert_settled()
 
-    sites.run(play, "a" * case.nodes, preempt="execute", audit_folder=str(tmp_path))
+    sites.run(play, "a" * case.nodes, audit_folder=str(tmp_path))
     for term in journals.terms(tmp_path):
         assert replays.replay(tmp_path, term).difference is None
         assert not list(ledger.check(logs.open_log(tmp_path, term)))
@@ -126,7 +126,7 @@ def test_shards_return_one_by_one_and_their_job_keeps_its_retries():
         await site.wait(30)
         assert (len(shards.running()), len(shards.jobs[0].failures), shards.end) == (6, 0, "")
 
-    sites.run(play, "a", preempt="execute")
+    sites.run(play, "a")
 
 
 @pytest.mark.slow
@@ -151,7 +151,7 @@ def test_a_spark_driver_outlives_its_executors():
         await site.wait(20)
         assert high.nodes() and low.lost == ["executor"]
 
-    sites.run(play, "a", preempt="execute")
+    sites.run(play, "a")
 
 
 @pytest.mark.slow
@@ -166,7 +166,7 @@ def test_cpu_workers_are_left_to_kube_scheduler_and_the_gpu_workers_stay():
         await site.wait(20)
         assert high.nodes() and not low.lost  # The mock of kube-scheduler counts no CPUs.
 
-    sites.run(play, "a", preempt="execute")
+    sites.run(play, "a")
 
 
 @pytest.mark.slow
@@ -180,7 +180,7 @@ def test_a_pod_gang_that_loses_a_whole_role_serves_again_on_the_other_node():
         assert high.nodes() and "frontend0" not in low.lost
         assert sorted(key[:-1] for key in low.nodes()) == ["decode", "frontend", "prefill"]
 
-    sites.run(play, "aa", preempt="execute")
+    sites.run(play, "aa")
 
 
 @pytest.mark.slow
@@ -205,7 +205,7 @@ def test_a_what_if_names_the_gpus_of_one_pod():
         answer = explain_whatif.clearing(explain_whatif._evicted(machine, wanted), wanted, explainer, evicts=True)
         assert [each.gpus for each in answer.gangs] == [1]
 
-    sites.run(play, "a", preempt="execute")
+    sites.run(play, "a")
 
 
 @pytest.mark.slow
@@ -221,7 +221,7 @@ def test_a_shrunk_job_survives_a_drain_and_finishes():
         await site.wait(120)
         assert (shards.end, len(shards.jobs[0].failures)) == ("Completed", 1)
 
-    sites.run(play, "aaa", preempt="execute")
+    sites.run(play, "aaa")
 
 
 @pytest.mark.parametrize("restarts", [False, pytest.param(True, marks=pytest.mark.slow)])
@@ -240,7 +240,7 @@ def test_the_next_shard_starts_when_the_last_survivor_succeeds(restarts):
         await site.wait(20)
         assert list(low.nodes()) == ["w0", "w1"]
 
-    sites.run(play, "a", preempt="execute")
+    sites.run(play, "a")
 
 
 def test_a_shrink_ends_its_notice_without_a_withdrawal():
@@ -257,7 +257,7 @@ def test_a_shrink_ends_its_notice_without_a_withdrawal():
         assert low.lost == ["w1"] and not count_noticed()
         assert site.events("GangShrunk") and not site.events("EvictionNoticeWithdrawn")
 
-    sites.run(play, "a", preempt="execute")
+    sites.run(play, "a")
 
 
 @pytest.mark.parametrize(
@@ -274,4 +274,4 @@ def test_the_event_says_what_becomes_of_the_other_pods(notes, gpus, outlook):
         [text] = {each["message"] for each in site.cluster.of("events") if each["reason"] == "GangShrunk"}
         assert outlook in text
 
-    sites.run(play, "a", preempt="execute")
+    sites.run(play, "a")

@@ -21,12 +21,9 @@ def test_nobody_leaves_and_the_head_shows_to_autoscalers(tmp_path, monkeypatch, 
     async def play(cluster):
         gang = "own" if cause == "reclaim" else "x"
         if cause == "reclaim":
-            tenants = "[{name: owner, namespaces: ['*'], nominal: 24}, {name: guest, namespaces: ['*'], nominal: 0, borrow: 24}]"
-            (tmp_path / "own.yaml").write_text(
-                f"apiVersion: muster.dev/v1alpha1\nkind: Quotas\nspec: {{tenants: {tenants}}}\n"
-            )
-            cluster.settings["quotas"] = str(tmp_path / "own.yaml")
-            await cluster.restart()
+            cluster.add_tenant("owner", 24)
+            cluster.add_tenant("guest", 0, borrow=24)
+            await asyncio.sleep(5)
         elif cause != "equal":
             taint = mock_clusters.CORDONED if cause == "cordon" else {"key": "kept", "effect": "NoSchedule"}
             head_node(cluster, unschedulable=cause == "cordon", taints=[taint])

@@ -152,7 +152,7 @@ async def test_notice_and_grace_period_together_stay_within_the_limit(tmp_path):
 
 async def test_a_growing_gang_gives_notice(tmp_path):
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
-        await home.start(preempt="execute")
+        await home.start()
         await home.create(live.pod("low", "low", 1, "four", notice_period="2m"))
         await home.bound("low")
         await asyncio.sleep(10)

@@ -148,12 +148,9 @@ def test_they_leave_for_the_pod_that_a_running_gang_lacks(
 def test_they_give_back_quota(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tenant: str, size: int, stay: str
 ) -> None:
-    quotas = tmp_path / "own.yaml"
-    tenants = "[{name: a, namespaces: ['*'], nominal: 8, borrow: 24}, {name: b, namespaces: ['*'], nominal: 24}]"
-    quotas.write_text(f"{{apiVersion: muster.dev/v1alpha1, kind: Quotas, spec: {{tenants: {tenants}}}}}")
-
     async def play(cluster: mock_clusters.MockCluster) -> None:
-        cluster.settings["quotas"] = str(quotas)
+        cluster.add_tenant("a", 8, borrow=24)
+        cluster.add_tenant("b", 24)
         await start(cluster, "cd", 2, tenant="a")
         cluster.submit(mock_clusters.Gang("urgent", "job", size, 8, 100 if tenant == "a" else 0, tenant))
         await asyncio.sleep(60)

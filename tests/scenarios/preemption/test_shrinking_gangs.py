@@ -56,7 +56,7 @@ async def test_an_elastic_gang_gives_up_its_last_pods_and_grows_again(tmp_path: 
         await install(home, SIGS, "PodGroup")
         low = await members(home, kind)
         await home.create(*low)
-        await home.start(preempt="execute")
+        await home.start()
         await home.bound(*LOW)
         first = await uids(home, *LOW[:2])
 
@@ -68,7 +68,7 @@ async def test_an_elastic_gang_gives_up_its_last_pods_and_grows_again(tmp_path: 
 
         await home.create(*low[2:])
         await home.stop()
-        await home.start(preempt="execute")
+        await home.start()
         for name in ("high-0", "high-1"):
             await home.api.delete(paths.of("v1", "pods", "default", name))
         await home.bound(*LOW)
@@ -81,7 +81,7 @@ async def test_a_pod_that_is_given_up_comes_back_where_there_is_other_capacity(t
         low = await members(home, "Job")
         low[3]["metadata"]["finalizers"] = ["test/slow"]
         await home.create(*low)
-        await home.start(preempt="execute", audit_folder=str(tmp_path / "audit"))
+        await home.start(audit_folder=str(tmp_path / "audit"))
         nodes = await home.bound(*LOW)
         first = await uids(home, *LOW[:3])
         high = important("high")

@@ -2,7 +2,6 @@
 
 import functools
 import itertools
-import json
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -23,7 +22,7 @@ CLAIM = paths.of(paths.RESOURCE, "resourceclaims", "default", "common")
 async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
     async with live.cluster(tmp_path, "hgx-h100=1") as cluster:
         await share(cluster)
-        await cluster.start(preempt="execute")
+        await cluster.start()
         yield cluster
 
 
@@ -131,11 +130,10 @@ async def test_the_event_of_a_plan_counts_the_pods_that_share_its_devices(home: 
 @pytest.fixture
 async def limited(tmp_path: Path) -> AsyncIterator[live.Cluster]:
     """Return two nodes, and a quota for one."""
-    spec = {"tenants": [{"name": "default", "nominal": 8}]}
-    (tmp_path / "quotas.yaml").write_text(json.dumps({"apiVersion": names.API_VERSION, "kind": "Quotas", "spec": spec}))
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
         await share(home)
-        await home.start(quotas=str(tmp_path / "quotas.yaml"))
+        await home.add_tenant("default", 8)
+        await home.start()
         yield home
 
 

@@ -16,13 +16,12 @@ from tests.support.permissions import without_suspension  # noqa: F401  a fixtur
 from tests.testbed.embedded import failure
 
 JOBS = "jobs.batch"
-SETTINGS = {"preempt": "execute"}
 
 pytestmark = [pytest.mark.regression, pytest.mark.slow]
 
 
 def run(play, nodes="aa", **settings):
-    sites.run(play, nodes, **SETTINGS | settings)
+    sites.run(play, nodes, **settings)
 
 
 async def borrower(site, stages=(2,), **more):
@@ -73,7 +72,7 @@ async def left_suspended(site):
     await site.cluster.home.stop()
     owner(site)
     await site.wait(2)
-    await crashes.killed(site.cluster.home, "job-suspended", **SETTINGS)
+    await crashes.killed(site.cluster.home, "job-suspended")
     await site.wait(30)
     assert job.jobs[0].suspended
     assert not site.cluster.pods("train")
@@ -132,7 +131,7 @@ def test_a_jobset_starts_again_in_the_order_of_its_stages():
     async def play(site):
         await site.cluster.home.stop()
         await custom_resources.install(site.cluster.home, "jobset.x-k8s.io/v1alpha2", "JobSet")
-        await site.cluster.home.start(**SETTINGS)
+        await site.cluster.home.start()
         job = await borrower(site, (1, 1))
         await reclaim(site)
         await site.wait(900)
@@ -165,7 +164,7 @@ def test_a_job_that_cannot_be_suspended_loses_no_retry_either(obstacle):
             cluster.create("customresourcedefinitions.apiextensions.k8s.io", disruption_budgets.DEFINITION)
             budget = disruption_budgets.budget("train", 2) | {"spec": {"selector": {"matchLabels": {"gang": "train"}}}}
             cluster.create(disruption_budgets.BUDGETS, budget)
-            await cluster.home.start(**SETTINGS)
+            await cluster.home.start()
         job = await borrower(site)
         if obstacle == "kueue":
             cluster.patch(JOBS, "train", {"metadata": {"labels": {suspended_owners.QUEUE_NAME: "main"}}})
@@ -285,8 +284,8 @@ def test_a_new_leader_finishes_the_step(point):
         later = await site.train("later", 2, 8, labels={names.TENANT: "maps"}, run_s=20)
         await site.cluster.home.stop()
         smoke = owner(site, pods=2 - is_single)
-        await asyncio.gather(site.wait(40), crashes.killed(site.cluster.home, point, **SETTINGS))
-        await site.cluster.home.start(**SETTINGS)
+        await asyncio.gather(site.wait(40), crashes.killed(site.cluster.home, point))
+        await site.cluster.home.start()
         await site.wait(90)
         assert (smoke.end, len(job.running()), later.worked_s) == ("Completed", 2, 0)
         await completes(site, job, suspensions=int(point.startswith("job-")))
@@ -329,7 +328,7 @@ def test_a_suspension_that_the_user_has_renewed_stands():
         job = await left_suspended(site)
         for suspended in (False, True):
             site.cluster.patch(JOBS, "train", {"spec": {"suspend": suspended}})
-        await site.cluster.home.start(**SETTINGS)
+        await site.cluster.home.start()
         await site.wait(300)
         assert job.jobs[0].suspended
         assert names.SUSPENDED_FOR not in site.cluster.get(JOBS, "train")["metadata"].get("annotations", ())

@@ -13,7 +13,7 @@ from tests.support.disruption_budgets import DEFINITION, budget
 async def test_the_gang_that_crashes_leaves(tmp_path: Path, crashing: str) -> None:
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
         await home.api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), DEFINITION)
-        await home.start(preempt="execute")
+        await home.start()
         for app in ("a", "b"):
             protection = budget(app, 0)
             protection["spec"]["unhealthyPodEvictionPolicy"] = "AlwaysAllow"

@@ -40,7 +40,7 @@ async def writer(home: live.Cluster, name: str, priority: int = 0, **more: Any) 
 
 
 async def test_the_less_important_gang_leaves_and_its_next_pod_waits(home: live.Cluster) -> None:
-    await home.start(preempt="execute")
+    await home.start()
     await home.create(await writer(home, "weak"))
     await home.bound("weak")
     await home.api.patch(f"{PODS}/weak", {"metadata": {"finalizers": ["test/slow"]}})
@@ -60,7 +60,7 @@ async def test_the_less_important_gang_leaves_and_its_next_pod_waits(home: live.
 
 
 async def test_a_gang_that_may_not_be_evicted_keeps_its_volume(home: live.Cluster) -> None:
-    await home.start(preempt="execute")
+    await home.start()
     await home.create(await writer(home, "firm", preemptible="false"))
     await home.bound("firm")
     await home.create(await writer(home, "important", 1000))

@@ -129,7 +129,7 @@ def test_a_gang_takes_the_mix_of_models_that_was_bought_for_it(run, labels, star
         await asyncio.sleep(20)
         assert count_running(cluster, "train") == 3 * starts
 
-    run(play, queue="quick", least_bandwidth=60)
+    run(play)
 
 
 def test_the_limit_of_a_fixed_pool_outlasts_changes_in_a_pool_of_another_model(run):
@@ -153,7 +153,7 @@ def test_the_limit_of_a_fixed_pool_outlasts_changes_in_a_pool_of_another_model(r
         await owner("second", 20)
         assert count_running(cluster, "second")
 
-    run(play, preempt="execute")
+    run(play)
 
 
 def test_a_starting_node_needs_no_repair_and_postpones_the_reclaim(run):
@@ -176,7 +176,7 @@ def test_a_starting_node_needs_no_repair_and_postpones_the_reclaim(run):
         await asyncio.sleep(10)
         assert scenarios.nodes_of(cluster, "owner") == ["a2"] and scenarios.nodes_of(cluster, "loan") == ["a1"]
 
-    run(play, preempt="execute")
+    run(play)
 
 
 @pytest.mark.parametrize("autoscaler", ["karpenter", "none"])

@@ -14,12 +14,6 @@ from scheduler.core.model import names
 from tests.support import live
 from tests.testbed.fleet import nodes, presets
 
-QUOTAS = """
-apiVersion: muster.dev/v1alpha1
-kind: Quotas
-spec: {tenants: [{name: research, namespaces: [default], nominal: 8}, {name: serving, namespaces: [default], nominal: 64}]}
-"""
-
 
 @pytest.fixture(params=["hgx-h100=2", ""], ids=["full", "scaled-to-zero"])
 async def home(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
@@ -91,8 +85,6 @@ async def test_pods_show_why_they_wait_now(tmp_path: Path, monkeypatch: pytest.M
 
 async def test_gangs_that_no_node_would_help_ask_for_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(node_shortages, "SHOW_S", 0.2)
-    quotas = tmp_path / "quotas.yaml"
-    quotas.write_text(QUOTAS)
 
     def pod(name: str, gang: str, size: int, tenant: str) -> dict[str, Any]:
         made = live.pod(name, gang, size)
@@ -100,7 +92,9 @@ async def test_gangs_that_no_node_would_help_ask_for_none(tmp_path: Path, monkey
         return made
 
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
-        await home.start(quotas=str(quotas))
+        await home.add_tenant("research", 8)
+        await home.add_tenant("serving", 64)
+        await home.start()
         await home.create(pod("runs", "runs", 1, "research"))
         await home.bound("runs")
         alone = [pod(f"a-{i}", "alone", 2, "serving") for i in range(2)]

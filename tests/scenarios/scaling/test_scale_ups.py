@@ -197,7 +197,7 @@ def test_a_gang_requests_no_nodes_that_its_quota_would_leave_idle(run):
         await asyncio.sleep(40)
         assert len(requests(cluster, "second")) == 2 and "quota" not in message(cluster, "job-second")
 
-    run(play, fleet(1), quotas=True)
+    run(play, fleet(1), tenants=True)
 
 
 @pytest.mark.parametrize("autoscaler", ["cluster-autoscaler", "karpenter"])

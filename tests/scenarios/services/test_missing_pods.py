@@ -97,7 +97,7 @@ def test_a_pod_that_never_comes_evicts_nobody_and_loses_its_claim(spare):
         assert not low.jobs[0].has_lost_pods and bool(small.running()) == bool(spare)
         assert not scenarios.machine(site.cluster).reservations.with_purpose("missing_pods")
 
-    sites.run(play, "aaa" + spare, preempt="execute")
+    sites.run(play, "aaa" + spare)
 
 
 @pytest.mark.parametrize("startup", ["LeaderReady", pytest.param("LeaderCreated", marks=pytest.mark.long)])
@@ -202,7 +202,7 @@ def test_no_gang_starts_where_an_evicted_one_will_preempt_it_on_its_return(resta
         await site.wait(70)
         assert len(gang.running()) == 3 and not small.worked_s
 
-    sites.run(play, "aaaa", preempt="execute")
+    sites.run(play, "aaaa")
 
 
 def test_the_start_of_a_gang_outlasts_its_pods_and_its_leader():

@@ -99,7 +99,7 @@ def test_a_replacement_gets_the_gpus_of_its_predecessor_and_preempts_nobody(end)
         assert not waiting.jobs[0].has_lost_pods
         site.assert_settled()
 
-    sites.run(play, "aa", preempt="execute")
+    sites.run(play, "aa")
 
 
 def test_recreate_keeps_the_first_gpus_until_the_last_pod_has_ended():
@@ -176,7 +176,7 @@ def test_a_deleted_warm_replica_comes_back_before_a_higher_priority():
         await site.wait(30)
         assert len(chat.ready()) == 2
 
-    sites.run(play, "aa", preempt="execute")
+    sites.run(play, "aa")
 
 
 def test_before_maintenance_a_replica_is_replaced_but_none_is_added():
@@ -223,7 +223,7 @@ def test_a_replica_without_gpus_keeps_its_position_in_the_queue(cause):
         assert chat.ready()
         site.assert_settled()
 
-    sites.run(play, "a", preempt="execute", queue="skip")
+    sites.run(play, "a", queue="skip")
 
 
 @pytest.mark.parametrize(("gpus", "nodes", "remedy"), [(16, "aaa", "raise the tenant's quota"), (0, "aa", "capacity")])
@@ -262,7 +262,7 @@ def test_pods_that_started_during_an_outage_count_but_are_not_evicted(model):
         await site.wait(10)
         assert train.running()
 
-    sites.run(play, "aaa", preempt="execute", time_limit="1m")
+    sites.run(play, "aaa", time_limit="1m")
 
 
 def test_pods_count_for_as_long_as_their_namespace_is_managed():

@@ -75,7 +75,7 @@ def test_a_resize_preempts_only_for_what_the_service_did_not_have():
             assert len(chat.updated()) == replicas and beside.jobs[0].has_lost_pods == is_evicted
         assert not other.jobs[0].has_lost_pods
 
-    sites.run(play, "aa", preempt="execute", service_placement="pack")
+    sites.run(play, "aa", service_placement="pack")
 
 
 @pytest.mark.parametrize("second_comes", [True, False])

@@ -71,7 +71,7 @@ def test_a_preemption_uses_the_free_node_of_a_pool():
         await site.wait(40)
         assert [pools[node] for node in high.nodes().values()] == ["y", "y"] and len(low.lost) == 1
 
-    sites.run(play, "aaabbb", preempt="execute")
+    sites.run(play, "aaabbb")
 
 
 @pytest.mark.parametrize("restarts", [False, True])

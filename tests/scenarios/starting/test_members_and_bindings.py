@@ -98,7 +98,7 @@ async def test_bare_pods_that_are_bound_late_are_not_reported_to_be_unbound(home
 
 
 async def test_a_driver_that_nothing_would_recreate_outlives_its_workers(home: live.Cluster) -> None:
-    await home.start(preempt="execute")
+    await home.start()
     await home.create(driver("lead", "train", 5, role="driver"))
     await bind(home, "lead", (await nodes(home))[0])
     await home.create(*(live.pod(f"w-{i}", "train", 5, role="worker") for i in range(4)))
@@ -604,7 +604,7 @@ async def test_ungated_pods_wait_for_devices_that_are_not_published_for_a_moment
 @pytest.mark.parametrize("lost", [0, 1, 4], ids=["new-gang", "replacement", "restart"])
 async def test_a_gang_that_waits_for_pods_to_end_names_them(home: live.Cluster, lost: int) -> None:
     """The machine gives devices out again at once; the pod that had them may take minutes to end."""
-    await home.start(preempt="execute")
+    await home.start()
     low = [await owned(home, f"w-{i}", gang="train", size=4) for i in range(4)]
     for pod in low:
         pod["spec"].pop("schedulerName")
@@ -653,7 +653,7 @@ async def test_another_gang_leaves_where_the_pods_of_the_first_do_not_end(
     """A process that hangs in the GPU's driver can't be killed, and its node is well."""
     monkeypatch.setattr(devices_free, "TERMINATION_WAIT_S", 1.0)
     monkeypatch.setattr(overdue_pods, "VICTIM_S", 1.0)
-    await home.start(preempt="execute")
+    await home.start()
     low = [await owned(home, f"low-{i}") for i in range(4)]
     for pod in low:
         pod["spec"].pop("schedulerName")
@@ -682,7 +682,7 @@ async def test_nobody_leaves_for_devices_of_a_pod_that_has_ended(
 ) -> None:
     """kube-controller-manager takes a moment to deallocate the pod's claim; others leave only if it never does."""
     monkeypatch.setattr(devices_free, "TERMINATION_WAIT_S", 1.0 if late else 90.0)
-    await home.start(preempt="execute")
+    await home.start()
     low = [await owned(home, f"low-{i}") for i in range(4)]
     for pod in low:
         pod["spec"].pop("schedulerName")

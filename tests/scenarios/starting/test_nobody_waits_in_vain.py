@@ -85,7 +85,7 @@ async def test_a_preemptor_holds_no_gpus_of_a_node_that_others_filled_while_its_
             pod["spec"]["containers"][0]["resources"]["requests"][resource] = str(whole * tenths // 10)
             return pod
 
-        await home.start(preempt="execute")
+        await home.start()
         await home.create(sized("victim", 0, 5))
         await home.bound("victim")
         await slow(home, "victim")
@@ -119,7 +119,7 @@ async def test_a_preemptor_holds_no_gpus_whatever_others_took_of_any_of_its_node
                 container["resources"]["requests"]["cpu"] = str(whole * 6 // 10)
             return pod
 
-        await home.start(preempt="execute")
+        await home.start()
         await home.create(live.pod("victim-0"), live.pod("victim-1"))
         places = await home.bound("victim-0", "victim-1")
         ending = ["victim-1"] if case == "another node" else ["victim-0", "victim-1"]
@@ -177,7 +177,7 @@ async def test_a_preemptor_holds_no_gpus_of_a_node_that_shrank_while_its_victim_
         path, big = f"/api/v1/nodes/{node['metadata']['name']}/status", live.pod("big")
         big["spec"]["priority"] = 100
         big["spec"]["containers"][0]["resources"]["requests"]["cpu"] = "8"
-        await home.start(preempt="execute")
+        await home.start()
         await home.create(live.pod("victim"))
         await home.bound("victim")
         await slow(home, "victim")
@@ -220,7 +220,7 @@ async def test_a_preemptor_takes_what_becomes_free_before_its_victims_have_ended
     """Also where the node would do for the victim's next pod, which does not exist yet."""
     monkeypatch.setattr(patience, "REPORT_S", 0.2)
     async with live.cluster(tmp_path, "hgx-h100=2") as home:
-        await home.start(preempt="execute")
+        await home.start()
         await home.create(await bindable(home, "firm", preemptible="false"))
         before = await home.bound("firm")
         weak = await bindable(home, "weak")
@@ -277,7 +277,7 @@ async def test_a_preemptor_goes_elsewhere_when_a_node_closes_before_its_victims_
 ) -> None:
     """Nobody makes its pods anew: what is released for a closed node stays there for good."""
     async with live.cluster(tmp_path, f"hgx-h100={size + 1}") as home:
-        await home.start(preempt="execute")
+        await home.start()
         for i in range(size + 1):
             weak = await bindable(home, f"weak-{i}")
             weak["spec"]["priority"] = i
@@ -314,7 +314,7 @@ async def test_a_replacement_goes_elsewhere_when_its_node_closes_before_the_old_
     tmp_path: Path, how: str
 ) -> None:
     async with live.cluster(tmp_path, "hgx-h100=3") as home:
-        await home.start(preempt="execute")
+        await home.start()
         important = [await bindable(home, f"i-{i}", gang="train", size=2) for i in range(3)]
         for pod in important:
             pod["spec"]["priority"] = 1000
@@ -362,7 +362,7 @@ async def test_a_preemptor_that_has_nothing_yet_is_not_deleted_for_a_more_import
 ) -> None:
     """Nobody would make it anew, and the devices are not free any sooner."""
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
-        await home.start(preempt="execute")
+        await home.start()
         await home.create(await bindable(home, "weak"))
         await home.bound("weak")
         await slow(home, "weak")
@@ -390,7 +390,7 @@ async def test_a_preemptor_waits_as_long_as_its_victim_is_given_to_end(
     monkeypatch.setattr(devices_free, "TERMINATION_WAIT_S", 0.2)
     monkeypatch.setattr(overdue_pods, "VICTIM_S", 0.2)
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
-        await home.start(preempt="execute", bind_s=0.5)
+        await home.start(bind_s=0.5)
         weak, important = await bindable(home, "weak"), await bindable(home, "important")
         weak["spec"]["terminationGracePeriodSeconds"] = live.LONG_S
         await home.create(weak)
@@ -470,7 +470,7 @@ async def test_a_gang_whose_pods_may_not_be_ungated_keeps_nobody_off_for_good(
         await original(self, whole, planned)
 
     monkeypatch.setattr(pod_writer.PodWriter, "_ungate", refuse)
-    await home.start(bind_s=2.0, preempt="execute")
+    await home.start(bind_s=2.0)
 
     doomed = [await bindable(home, f"doomed-{i}", gang="doomed", size=4) for i in range(4)]
     for pod in doomed:
@@ -511,7 +511,7 @@ async def delete(home: live.Cluster, name: str) -> None:
 async def test_an_evicted_job_keeps_its_place_while_it_has_no_pods(tmp_path: Path) -> None:
     """The Job controller makes the next pods when the last ones are gone; meanwhile people read for whom nodes are empty."""
     async with live.cluster(tmp_path) as home:
-        await home.start(preempt="execute")
+        await home.start()
         pods = await job(home)
         await home.create(*pods(0))
         await home.bound(*(f"first-0-{i}" for i in range(4)))

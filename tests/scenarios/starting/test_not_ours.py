@@ -180,7 +180,7 @@ async def test_pods_run_on_the_devices_of_their_pod_group(home: live.Cluster, ea
 
 async def test_a_pod_stays_while_one_that_stays_uses_its_devices(home: live.Cluster) -> None:
     """They would not be free without it: nobody gains by its eviction."""
-    await home.start(preempt="execute")
+    await home.start()
     await share(home)
     await home.create(sharing("a"), sharing("b", preemptible="false"))
     await home.bound("a")
@@ -237,7 +237,7 @@ async def test_a_gang_that_shares_a_claim_needs_a_node_for_all_of_its_pods(tmp_p
 
 async def test_all_pods_leave_with_the_one_whose_devices_they_use(tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
-        await home.start(preempt="execute")
+        await home.start()
         await share(home)
         await home.create(*(large(name, "4") for name in "abc"))
         await all_bound(home)

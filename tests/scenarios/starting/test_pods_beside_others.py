@@ -179,7 +179,7 @@ async def test_a_lower_priority_pod_with_a_claim_of_kube_scheduler_is_named(home
         }
         status = {"allocation": {"devices": {"results": [row]}}, "reservedFor": [user]}
         await home.api.patch(f"{claims}/{node}/status", {"status": status}, client.MERGE)
-    await home.start(preempt="execute")
+    await home.start()
     await home.create(live.pod("urgent"))
     await reported(home, "kube-scheduler does not preempt pods to free their ResourceClaims")
 
@@ -582,7 +582,7 @@ async def test_a_pod_evicts_the_less_important_one_that_it_may_not_be_beside(tmp
             apart = [{"topologyKey": "kubernetes.io/hostname", "labelSelector": other}]
             if pod["metadata"]["name"] == whose:
                 pod["spec"]["affinity"] = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": apart}}
-        await home.start(preempt="execute")
+        await home.start()
         await home.create(low)
         await home.bound("low")
         await home.create(high)

@@ -87,7 +87,7 @@ def test_the_rest_of_a_preempted_gang_goes_to_a_later_one_by_rack():
         await site.wait(10)
         assert [len(racks(each)) for each in later] == [1, 1, 1]
 
-    sites.run(play, RACKS, preempt="execute")
+    sites.run(play, RACKS)
 
 
 @pytest.mark.parametrize("startup", ["LeaderCreated", "LeaderReady"])

@@ -92,7 +92,7 @@ async def test_other_heads_hold_nobody_up(tmp_path: Path, pod, verdict) -> None:
 async def test_a_gang_frees_capacity_for_its_head_too(tmp_path: Path) -> None:
     """kube-scheduler can't evict a gang of several nodes, so the head would wait for less important work."""
     async with live.cluster(tmp_path) as home:
-        await home.start(preempt="execute")
+        await home.start()
         await home.create(*(live.pod(f"low-{i}", "low", 4) for i in range(4)))
         await home.bound(*(f"low-{i}" for i in range(4)))
         worker = live.pod("w", "ray", 2)
@@ -110,7 +110,7 @@ async def test_a_gang_frees_capacity_for_its_head_too(tmp_path: Path) -> None:
 @clocks.virtual
 async def test_nobody_is_evicted_for_a_gang_whose_head_would_have_no_node(tmp_path: Path, lacks) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
-        await home.start(preempt="execute")
+        await home.start()
         await home.create(live.pod("low"))
         await home.bound("low")
         worker, first = live.pod("w", "ray", 2), gated_head(priority=10)

@@ -135,4 +135,4 @@ def test_the_warnings_with_quotas_and_without_binding(run):
         assert not await warnings(cluster, pod("a", "default-scheduler"))
         assert not await warnings(cluster, pod("a", "volcano", nodeName="n"))
 
-    run(play, quotas=True)
+    run(play, tenants=True)

@@ -416,7 +416,7 @@ def test_closed_nodes_are_not_listed_where_the_quota_blocks(tmp_path: Path, monk
             cluster, "waits"
         )
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", quotas=True)
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", tenants=True)
 
 
 def test_nodes_that_are_kept_show_in_the_status_of_both_gangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

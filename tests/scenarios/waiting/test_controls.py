@@ -135,7 +135,7 @@ def test_nobody_is_evicted_for_a_withheld_gang_even_after_notice(control):
         assert running(site) == ["low"]
         assert not site.events("GangEvicted")
 
-    sites.run(play, "a", preempt="execute")
+    sites.run(play, "a")
 
 
 @pytest.mark.long
@@ -211,7 +211,7 @@ def test_a_raised_job_preempts_lower_priorities(restarts):
         await site.wait(team_sites.SETTLE_S)
         assert running(site) == ["raised"] * 2
 
-    sites.run(play, "aa", preempt="execute")
+    sites.run(play, "aa")
 
 
 @LEADERS
@@ -238,7 +238,7 @@ def test_a_lowered_job_is_not_preempted_and_an_override_ends_with_its_job(restar
         assert not site.cluster.of(OVERRIDES)
         assert len(site.events("PriorityChanged", "high")) == 2
 
-    sites.run(play, "a", preempt="execute")
+    sites.run(play, "a")
 
 
 @pytest.mark.regression
@@ -394,7 +394,7 @@ def test_a_preempted_gang_does_not_return_during_a_hold(restarts):
         await use(site, controls.release, "job/low")
         assert running(site) == ["low"] * 4
 
-    sites.run(play, "a", preempt="execute")
+    sites.run(play, "a")
 
 
 @pytest.mark.parametrize("without_capacity", [None, fake_kueue.kueue.RETRY])

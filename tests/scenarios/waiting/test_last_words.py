@@ -36,7 +36,7 @@ def test_a_gang_that_ends_reports_why_and_warns_only_of_pods_that_hang(lived, mo
         await asyncio.sleep(100)
         assert "should have terminated" in events(cluster, "GangIncomplete")[-1]
 
-    lived(play, preempt="execute")
+    lived(play)
 
 
 def test_a_new_leader_does_not_report_that_pods_which_end_were_never_ungated(lived, monkeypatch):
@@ -151,4 +151,4 @@ def test_a_gang_has_not_waited_too_long_while_its_victims_end_in_time(lived, mon
         await asyncio.sleep(5)
         assert said(cluster).startswith("waiting: its devices become free when the following have terminated: pod a-")
 
-    lived(play, preempt="execute")
+    lived(play)

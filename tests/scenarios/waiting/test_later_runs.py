@@ -47,7 +47,7 @@ def test_an_evicted_gang_keeps_its_place_while_its_job_makes_a_pause(
         await asyncio.sleep(60)
         assert running(cluster) == {"first"}
 
-    run(tmp_path, monkeypatch, play, queue="quick", preempt="execute")
+    run(tmp_path, monkeypatch, play)
 
 
 def test_nothing_is_kept_for_an_evicted_pod_that_nobody_makes_anew(
@@ -68,7 +68,7 @@ def test_nothing_is_kept_for_an_evicted_pod_that_nobody_makes_anew(
         await asyncio.sleep(10)
         assert running(cluster) >= {"urgent", "next"}
 
-    run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
+    run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
 def test_a_new_leader_does_not_roll_back_a_job_whose_pods_still_end(
@@ -98,4 +98,4 @@ def test_a_new_leader_does_not_roll_back_a_job_whose_pods_still_end(
         await asyncio.sleep(60)
         assert running(cluster) == {"first"} and status(cluster, "job-first")["reason"] == "Running"
 
-    run(tmp_path, monkeypatch, play, "hgx-h100=2", quotas=True)
+    run(tmp_path, monkeypatch, play, "hgx-h100=2", tenants=True)

@@ -149,7 +149,7 @@ async def test_offers(home):
 
 
 async def test_reclaims_with_notice_and_slow_victims(home):
-    teams = Teams(home, preempt="execute")
+    teams = Teams(home)
     await teams.start(amber={"nominal": 16}, birch={"nominal": 16}, cobalt={"nominal": 0})
     await teams.submit("cobalt", 2, notice_period="20s")
     await teams.submit("cobalt", 2, grace_s=live.LONG_S)
@@ -164,7 +164,7 @@ async def test_reclaims_with_notice_and_slow_victims(home):
 
 
 async def test_a_workload_of_the_same_namespace_is_still_named(home):
-    teams = Teams(home, preempt="execute")
+    teams = Teams(home)
     await teams.start(birch={"nominal": 32}, amber={"nominal": 0}, cobalt={"nominal": 0})
     await teams.submit("birch", 4)
     urgent = await teams.submit("birch", 4, priority=100)
@@ -177,7 +177,7 @@ async def _leads(home):
 
 
 async def test_reserved_nodes_and_backfill(home):
-    teams = Teams(home, preempt="execute", min_runtime="0", leader_elect=True)
+    teams = Teams(home, min_runtime="0", leader_elect=True)
     await home.api.create(paths.of("v1", "namespaces"), {"metadata": {"name": "muster-system"}})  # for the Lease
     await teams.start(amber={"nominal": 0}, birch={"nominal": 0}, cobalt={"nominal": 32})
     await home.until(lambda: _leads(home))
@@ -205,7 +205,7 @@ async def test_reserved_nodes_and_backfill(home):
 
 
 async def test_bookings_stops_and_quotas_that_are_not_lent(home):
-    teams = Teams(home, preempt="execute")
+    teams = Teams(home)
     await teams.start(cobalt={"nominal": 16, "lendingLimit": 8})
     await teams.submit("birch", 4)
     await teams.submit("birch", 2)

@@ -8,11 +8,12 @@ from typing import Any, cast
 
 import pytest
 
+from scheduler.common.apiserver import paths
 from scheduler.controller.lifecycle import overdue_pods, patience
 from scheduler.controller.messages import operator_advice, overdue_messages, refusal_messages, wording
-from scheduler.core.gang import effects, events, queue_config
+from scheduler.core.gang import effects, events
 from scheduler.core.gang.diagnosis import diagnoses
-from scheduler.core.model import gangs, node_constraints, reasons, requests
+from scheduler.core.model import gangs, names, node_constraints, reasons, requests
 from scheduler.inputs.cluster import caches
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import well_known
@@ -20,7 +21,7 @@ from scheduler.inputs.workloads.operators import leader_worker_sets
 from scheduler.programs.service.loop import capacity_offers
 from tests.inputs.node_rules import growth
 from tests.patience import until
-from tests.support import live, quota_changes, small_core
+from tests.support import live, small_core
 from tests.support.statuses import notes
 
 PODS = "/api/v1/namespaces/default/pods"
@@ -146,16 +147,16 @@ async def test_pods_that_do_not_end_are_named_with_the_way_out(
         assert words in further
 
 
-async def test_a_tenant_reads_the_quota_of_now(home: live.Cluster, tmp_path: Path) -> None:
-    quotas = tmp_path / "quotas.yaml"
-    quotas.write_text("apiVersion: muster.dev/v1alpha1\nkind: Quotas\nspec: {tenants: [{name: default, nominal: 2}]}\n")
-    await home.start(quotas=str(quotas))
+async def test_a_tenant_reads_the_quota_of_now(home: live.Cluster) -> None:
+    await home.add_tenant("default", 2)
+    await home.start()
     await home.create(live.pod("runs", claim="two"))
     await home.bound("runs")
     await home.create(live.pod("waits", claim="one"))
-    await told(home, "waits", "using 2 GPUs, has a quota of 2 and may borrow 0")
-    quota_changes.set_quotas(home.scheduler.loop, (queue_config.Quota("default", 1),))
-    await told(home, "waits", "using 2 GPUs, has a quota of 1 and may borrow 0")
+    await told(home, "waits", "using 2 of at most 2 GPU")
+    lowered = {"spec": {"quotas": [{"nominal": 1, "borrowingLimit": 0}]}}
+    await home.api.patch(paths.of(names.API_VERSION, "tenants", name="default"), lowered)
+    await told(home, "waits", "using 2 of at most 1 GPU")
 
 
 @pytest.mark.parametrize(

@@ -96,7 +96,7 @@ def test_an_elastic_gang_reports_that_its_next_pod_lacks_capacity_and_no_quota(
             and "it allows one more pod, but that pod does not fit on any node" in said
         )
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", quotas=True)
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", tenants=True)
 
 
 @pytest.mark.parametrize("case", [(8, 4, 4, 1, 4), (4, 1, 2, 1, 2), (9, 1, 4, 3, 4), (4, 3, 3, 2, 1)])

@@ -56,7 +56,7 @@ def test_a_gang_lacks_gpus_on_its_own_nodes_and_follows_their_labels(lived):
         cluster.patch("nodes", N1, {"metadata": {"labels": {"pool": "x"}}})
         assert "2 of 3 nodes" in await status(cluster)
 
-    lived(play, queue="quick")
+    lived(play)
 
 
 def test_closed_nodes_are_the_reason_only_where_waiting_does_not_help(lived):
@@ -175,7 +175,7 @@ def test_an_important_gang_learns_why_nobody_leaves_for_it(lived):
             in text
         )
 
-    lived(play, preempt="execute")
+    lived(play)
 
 
 def test_less_important_gangs_are_not_named_where_their_capacity_would_not_do(lived):
@@ -183,7 +183,7 @@ def test_less_important_gangs_are_not_named_where_their_capacity_would_not_do(li
         await submit(cluster, Gang("a", "bare", 1, 8), Gang("b", "bare", 2, 8, priority=9))
         assert "lower-priority" not in await waits(cluster, priority=9, preemptionPolicy="Never")
 
-    lived(play, preempt="execute")
+    lived(play)
 
 
 def test_a_node_that_is_away_is_not_reported_to_lack_a_driver(lived):
@@ -303,7 +303,7 @@ def test_a_gang_learns_that_the_class_of_its_pod_group_evicts_nobody(lived):
         await asyncio.sleep(20)
         assert "the priority class of its PodGroup has preemptionPolicy: Never" in events(cluster, "GangWaiting")[-1]
 
-    lived(play, preempt="execute")
+    lived(play)
 
 
 @pytest.mark.parametrize(

@@ -147,7 +147,7 @@ async def test_every_panel_shows_data(home: live.Cluster, tmp_path: Path) -> Non
     server, thread = prometheus_client.start_http_server(driver_port, "127.0.0.1", devices)
     parts = process.Group(tmp_path / "logs")
     try:
-        await home.start(port=port, quotas=quotas, preempt="execute")
+        await home.start(port=port, quotas=quotas)
         scrapes = [
             prometheus.static("scheduler", f"127.0.0.1:{port}"),
             prometheus.static("driver", f"127.0.0.1:{driver_port}", honor_labels=True),
