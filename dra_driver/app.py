@@ -20,7 +20,7 @@ from dra_driver.devices import inventories, known_devices
 from dra_driver.health import clearing, fault_events, kept, source, taints, watcher
 from dra_driver.kubelet import health_stream, instances, plugin, sockets
 from dra_driver.metrics import driver_metrics, users, work
-from dra_driver.probe import on_demand, probes
+from dra_driver.probe import on_demand, probes, roots, sysfs
 from dra_driver.publish import publish_locks
 from scheduler.common.apiserver import access, client
 from scheduler.common.telemetry import logs
@@ -103,6 +103,7 @@ def parts(config: config.Config, node: Node, claims: claim_owner.ClaimReader) ->
         warn=lambda reason, message: conditions.begin(reason, reason, message),
         checks=lambda gpus, modprobe_failed: backend.checks(gpus, node.driver_version(), modprobe_failed),
         user_namespace_claims=node.user_namespace_claims,
+        find_rdma_nic=lambda pci_bus_id: sysfs.find_rdma_nic(roots.Root(config.root), pci_bus_id),
     )
     if isinstance(node.machine, inventories.Inventory):
         made = replace(made, rediscover=node.machine.refresh)

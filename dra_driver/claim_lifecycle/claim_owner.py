@@ -12,7 +12,7 @@ While the driver is in stand-by (see `ownership`), it only confirms and unprepar
 import asyncio
 import contextlib
 import functools
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
@@ -20,7 +20,7 @@ import structlog
 
 from dra_driver import event_reasons, faultpoint, ownership, threads
 from dra_driver.claim_lifecycle import mig_owner, mode_owner, unusable_gpus
-from dra_driver.claims import allocated_claims, checkpoints, locks, preparation, prepared_claims
+from dra_driver.claims import allocated_claims, checkpoints, locks, pod_containers, preparation, prepared_claims
 from dra_driver.claims.allocated_claims import ClaimUid
 from dra_driver.containers import cdi_files, contents, device_metadata, host_files, namespace_nodes
 from dra_driver.device_sharing import driver_programs, imex_daemons, mig_instances, mps_daemons, unfinished_gpus
@@ -31,9 +31,6 @@ Step = preparation.Step  # inside the class, `prepare` is a method for the type 
 
 log = structlog.get_logger()
 
-
-MAX_PODS_PER_CLAIM = 16
-"""The most pods of one claim whose other claims are looked up. The GPUs of a claim with more pods are not ordered."""
 
 HARDWARE_THREADS = 64
 """More threads than a node has GPUs, so that a GPU whose calls hang does not delay the others."""
@@ -67,7 +64,7 @@ EXPECTED_ERRORS = (
 
 
 class ClaimReader(Protocol):
-    """The interface for reading ResourceClaims from the API server."""
+    """The interface for reading ResourceClaims, and their pods and devices, from the API server."""
 
     async def get(self, reference: allocated_claims.Reference) -> JsonObject:
         """Return a claim.
@@ -83,11 +80,14 @@ class ClaimReader(Protocol):
     async def list_allocated_claims(self) -> list[JsonObject]:
         """Return all claims that are allocated and reserved for a pod; raises `UnreachableError`."""
 
-    async def claim_names_of_pod(self, namespace: str, pod: str) -> frozenset[str]:
-        """Return the names of a pod's claims, or an empty set if the pod does not exist.
+    async def find(self, namespace: str, name: str) -> JsonObject | None:
+        """Return a claim, or None if it does not exist; raises `UnreachableError`."""
 
-        May raise `UnreachableError`.
-        """
+    async def pod(self, namespace: str, name: str) -> pod_containers.Pod:
+        """Return a pod, which is empty if it does not exist; raises `UnreachableError`."""
+
+    async def pci_addresses(self, node: str) -> Mapping[tuple[str, str, str], str]:
+        """Return the PCI address, or "", of each device of a node by driver, pool and name; raises `UnreachableError`."""
 
 
 class TopologySource(Protocol):
@@ -139,6 +139,8 @@ class Collaborators:
         Returns namespace and name of the claims of pods with their own user namespace.
     imex_channel : function
         Takes a namespace and the number of IMEX channels, and returns the namespace's channel.
+    find_rdma_nic : function
+        Returns the RDMA device at a PCI address, also if another driver publishes it.
     """
 
     driver: str
@@ -161,6 +163,7 @@ class Collaborators:
     checks: unusable_gpus.Checks = lambda gpus, modprobe_failed: ()
     user_namespace_claims: Callable[[], frozenset[tuple[str, str]]] = frozenset
     imex_channel: Callable[[str, int], Awaitable[int]] = _default_imex_channel
+    find_rdma_nic: Callable[[str], devices.Nic | None] = lambda pci_bus_id: None
 
     @property
     def gpus_needing_cleanup(self) -> unfinished_gpus.UnfinishedGpus:
@@ -221,52 +224,32 @@ class ClaimOwner:
         others |= {other.device_name for other in machine.accelerators}
         return resource_claim is None or any(result.device not in others for result in resource_claim.results)
 
-    async def find_other_gpu_claims_of_pods(
-        self, resource_claim: allocated_claims.ResourceClaim
-    ) -> list[prepared_claims.Claim]:
-        """Return the other prepared GPU claims of the pods that use this claim.
-
-        Raises
-        ------
-        UnreachableError
-            The other claims of its pods are not known.
-        """
-        reference = resource_claim.reference
-        if resource_claim.pods is None or len(resource_claim.pods) > MAX_PODS_PER_CLAIM:
-            raise UnreachableError(f"{reference}: not every pod that uses it is known")
-        others = [
-            entry
-            for entry in self.parts.store.read().claims.values()
-            if (entry.namespace == reference.namespace and entry.name != reference.name)
-            if any(device.gpu_uuid for device in entry.devices)
-        ]
-        if not others:
-            return []
-        claims = self.parts.claims
-        used = await asyncio.gather(
-            *(claims.claim_names_of_pod(reference.namespace, pod) for pod in resource_claim.pods)
-        )
-        names = frozenset[str]().union(*used)
-        return [entry for entry in others if entry.name in names]
-
     async def disable_gpu_ordering(self, uid: ClaimUid) -> None:
         """Stop setting the order in which new containers see the GPUs of a prepared claim.
 
         Raises the errors of `prepare`. The claim's files are checked even if its record already has no order, because
         an earlier attempt may have failed between the two writes.
         """
+        await self._amend(uid, lambda entry: replace(entry, ordered=False))
+
+    async def set_nic_variables(self, uid: ClaimUid, variables: tuple[tuple[str, str], ...]) -> None:
+        """Give new containers of a prepared claim these `Claim.nic_variables`. Raises the errors of `prepare`."""
+        await self._amend(uid, lambda entry: replace(entry, nic_variables=variables))
+
+    async def _amend(self, uid: ClaimUid, change: Callable[[prepared_claims.Claim], prepared_claims.Claim]) -> None:
+        """Change a claim's record, if it has one, and its files if it is completely prepared."""
         parts = self.parts
         async with parts.locks.claim(uid):
             entry = parts.store.read().claims.get(uid)
             if entry is None:
                 return
-            left = replace(entry, ordered=False)
+            changed = change(entry)
             if entry.phase is not prepared_claims.Phase.COMPLETED:
-                await self._save_to_checkpoint(left)
+                await self._save_to_checkpoint(changed)
                 return
             machine = parts.machine.current()
             async with parts.locks.devices(entry.locks):
-                await self._reconcile_claim(left, machine)
+                await self._reconcile_claim(changed, machine)
 
     async def prepare(
         self,

@@ -2,7 +2,7 @@
 
 import asyncio
 import zlib
-from collections.abc import Awaitable, Collection, Mapping
+from collections.abc import Awaitable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -11,7 +11,7 @@ import orjson
 import structlog
 
 from dra_driver.claim_lifecycle import claim_owner
-from dra_driver.claims import allocated_claims, device_configs, prepared_claims
+from dra_driver.claims import allocated_claims, device_configs, pod_containers, prepared_claims
 from dra_driver.containers import cdi_files
 from dra_driver.device_sharing import mig_instances
 from scheduler.common.apiserver import backoffs, client, errors, timestamps
@@ -26,6 +26,7 @@ PAUSE_S = 2.0  # after a first failure; it doubles with each further one
 MAX_PAUSE_S = 120.0
 MAX_MESSAGE = 1024
 MAX_DATA = 10 * 1024  # bytes of status.devices[].data
+PCI_ATTRIBUTES = ("pciBusID", "pciAddress")  # the standard name, and that of dranet and the SR-IOV driver
 
 log = structlog.get_logger()
 
@@ -79,20 +80,41 @@ class ApiClaims:
         rows = (status["allocation"].get("devices") or {}).get("results") or ()
         return claim if not self._pool or any(row.get("pool") == self._pool for row in rows) else None
 
-    async def claim_names_of_pod(self, namespace: str, pod: str) -> frozenset[str]:
-        path = f"/api/v1/namespaces/{namespace}/pods/{pod}"
+    async def find(self, namespace: str, name: str) -> JsonObject | None:
+        return await self._find(f"claim {namespace}/{name}", f"{GROUP}/namespaces/{namespace}/resourceclaims/{name}")
+
+    async def pod(self, namespace: str, name: str) -> pod_containers.Pod:
+        obj = await self._find(f"pod {namespace}/{name}", f"/api/v1/namespaces/{namespace}/pods/{name}")
         try:
-            obj = await asked(f"pod {namespace}/{pod}", self._api.get(path))
-        except allocated_claims.ClaimError:
-            return frozenset()
-        try:
-            named = (obj.get("spec") or {}).get("resourceClaims") or []
-            made = obj.get("status") or {}
-            extended = [made["extendedResourceClaimStatus"]] if made.get("extendedResourceClaimStatus") else []
-            rows = [*named, *(made.get("resourceClaimStatuses") or []), *extended]
-            return frozenset(row["resourceClaimName"] for row in rows if row.get("resourceClaimName"))
+            return pod_containers.read(obj or {})
         except (KeyError, TypeError, AttributeError) as error:
-            raise claim_owner.UnreachableError(f"pod {namespace}/{pod}: not as the API has it: {error!r}") from error
+            raise claim_owner.UnreachableError(f"pod {namespace}/{name}: not as the API has it: {error!r}") from error
+
+    async def _find(self, what: str, path: str) -> JsonObject | None:
+        try:
+            obj: JsonObject = await asked(what, self._api.get(path))
+        except allocated_claims.ClaimError:
+            return None
+        return obj
+
+    async def pci_addresses(self, node: str) -> Mapping[tuple[str, str, str], str]:
+        listing = self._api.list(f"{GROUP}/resourceslices", fieldSelector=f"spec.nodeName={node}")
+        items, _ = await asked(f"ResourceSlices of node {node}", listing)
+        return pci_addresses(items)
+
+
+def pci_addresses(slices: Iterable[JsonObject]) -> dict[tuple[str, str, str], str]:
+    """Return the PCI address, or "", of each device in some ResourceSlices, by driver, pool and name."""
+    found = {}
+    for spec in sorted((item["spec"] for item in slices), key=lambda spec: spec["pool"].get("generation", 0)):
+        for device in spec.get("devices") or ():
+            stated = (
+                value.get("string")
+                for name, value in (device.get("attributes") or {}).items()
+                if name.rpartition("/")[2] in PCI_ATTRIBUTES
+            )
+            found[spec["driver"], spec["pool"]["name"], device["name"]] = next(filter(None, stated), "")
+    return found
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,7 @@ from dataclasses import replace
 import structlog
 
 from dra_driver import event_reasons
-from dra_driver.claim_lifecycle import claim_owner, lasting_conditions
+from dra_driver.claim_lifecycle import claim_owner, lasting_conditions, pod_claims
 from dra_driver.claims import allocated_claims, checkpoints, prepared_claims
 from dra_driver.claims.allocated_claims import ClaimUid
 from dra_driver.containers import cdi_hooks
@@ -44,6 +44,7 @@ class Recovery:
         self._missing: set[ClaimUid] = set()  # claims that had no CDI file at the last look
         self._hooks: tuple[cdi_hooks.Program | None, ...] = ()  # what the files of the prepared claims name
         self._in_user_namespace: frozenset[tuple[str, str]] = frozenset()
+        self._naming_nics = asyncio.Lock()  # the last claim of a pod to be taken over must also be the last to write
         self._installed = False
         self._stood_by = False  # when the claims were restored last, so that their settings were not applied
         self._read_before = False
@@ -227,7 +228,10 @@ class Recovery:
 
     async def _taken_over(self, reference: allocated_claims.Reference) -> bool:
         async def take_over() -> None:
-            self._prepared(await self.state.prepare(reference, await self.state.fetch_claim(reference), rebuilt=True))
+            wanted = await self.state.fetch_claim(reference)
+            self._prepared(await self.state.prepare(reference, wanted, rebuilt=True))
+            async with self._naming_nics:
+                await pod_claims.PodClaims(self.state).update_nic_variables([wanted] if wanted else [])
 
         text = f"{reference}: {{}}"
         return await self.troubles.attempt(f"claim {reference.uid}", event_reasons.REBUILD_FAILED, take_over(), text)

@@ -79,6 +79,16 @@ class Result:
 
 
 @dataclass(frozen=True, slots=True)
+class ForeignResult:
+    """One device of another driver in a claim's allocation."""
+
+    request: str
+    driver: str
+    pool: str
+    device: str
+
+
+@dataclass(frozen=True, slots=True)
 class Place:
     """The gang and rank of the claim's pod, from the scheduler's annotations on the claim.
 
@@ -135,6 +145,8 @@ class ResourceClaim:
         Names of the pods that use it now; None if something else than a pod may use it.
     single_node : bool
         Whether its whole gang is known to be on this node.
+    foreign : tuple of ForeignResult
+        The devices of other drivers, which may be the NICs of our GPUs.
     """
 
     reference: Reference
@@ -145,6 +157,7 @@ class ResourceClaim:
     place: Place | None = None
     pods: tuple[str, ...] | None = None
     single_node: bool = False
+    foreign: tuple[ForeignResult, ...] = ()
 
     @property
     def requests(self) -> tuple[str, ...]:
@@ -170,6 +183,7 @@ def read(obj: Mapping[str, Any], reference: Reference, driver: str) -> ResourceC
     try:
         devices = allocation.get("devices") or {}
         results = tuple(_result(row) for row in devices.get("results") or () if row.get("driver") == driver)
+        foreign = _foreign(devices, driver)
     except (KeyError, TypeError, AttributeError) as error:
         raise ClaimError(f"{reference}: status.allocation.devices is malformed: {error!r}") from error
     if not results:
@@ -186,6 +200,23 @@ def read(obj: Mapping[str, Any], reference: Reference, driver: str) -> ResourceC
         _place(annotations, reference),
         _pods((obj.get("status") or {}).get("reservedFor") or (), reference),
         annotations.get(names.SINGLE_NODE) == "true",
+        foreign,
+    )
+
+
+def read_any(obj: Mapping[str, Any], driver: str) -> ResourceClaim:
+    """Read only the pods and the foreign devices of a claim, which need not be allocated, or to this driver."""
+    metadata, status = obj["metadata"], obj.get("status") or {}
+    named = Reference(metadata["namespace"], metadata["name"], ClaimUid(metadata["uid"]))
+    foreign = _foreign((status.get("allocation") or {}).get("devices") or {}, driver)
+    return ResourceClaim(named, 0, "", (), pods=_pods(status.get("reservedFor") or (), named), foreign=foreign)
+
+
+def _foreign(devices: Mapping[str, Any], driver: str) -> tuple[ForeignResult, ...]:
+    return tuple(
+        ForeignResult(row["request"], row["driver"], row["pool"], row["device"])
+        for row in devices.get("results") or ()
+        if row["driver"] != driver and not row.get("adminAccess")
     )
 
 

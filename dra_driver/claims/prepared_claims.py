@@ -176,6 +176,9 @@ class Claim:
         field when they rewrite the checkpoint: all instances of their claims are the driver's.
     imex_channel : int or None
         None if the claim needed none when it was prepared. Records without this field had channel 0.
+    nic_variables : tuple of (str, str)
+        The variables of `nic_pairs` as ``NAME=value``, each after the request that carries it. They are recorded because
+        they depend on other objects of the API, and are computed again whenever the kubelet prepares the claim.
     """
 
     namespace: str
@@ -192,6 +195,7 @@ class Claim:
     place: allocated_claims.Place | None = None
     mig_recorded: bool = False
     imex_channel: int | None = 0
+    nic_variables: tuple[tuple[str, str], ...] = ()
 
     @property
     def reference(self) -> allocated_claims.Reference:

@@ -131,6 +131,7 @@ class Source:
         env = [f"MUSTER_DEVICES_{variable(name)}={','.join(names)}"]
         if entry.ordered:
             env += cuda_order(devices)
+        env += [text for request, text in entry.nic_variables if request == name]
         edits = container_edits.Edits(tuple(env), (), (mounts[name],) if name in mounts else ())
         served = [device for device in devices if device.mps]
         if entry.mps is not None and served:

@@ -13,7 +13,7 @@ from typing import Any
 import grpc
 import structlog
 
-from dra_driver.claim_lifecycle import claim_owner
+from dra_driver.claim_lifecycle import claim_owner, pod_claims
 from dra_driver.claims import allocated_claims, prepared_claims
 from dra_driver.containers import cdi_files
 from dra_driver.protocols.dra.v1 import dra_v1_pb2, dra_v1_pb2_grpc
@@ -70,7 +70,8 @@ class Plugin:
         deadline = time.monotonic() + within_s - MARGIN_S
         valid, answers = _checked(references)
         claims = await asyncio.gather(*(self._read(reference, deadline) for reference in valid))
-        company = await self._company(claims, deadline)
+        pods = pod_claims.PodClaims(self._state)
+        company = await self._company(pods, claims, deadline)
         tasks: dict[allocated_claims.Reference, asyncio.Task[prepared_claims.Claim]] = {}
         for reference, wanted in zip(valid, claims, strict=True):
             if isinstance(wanted, str):
@@ -83,6 +84,7 @@ class Plugin:
         answers |= await self._answers(tasks, deadline, "prepared")
         if company is not None:
             answers |= await self._unordered(answers, company, deadline)
+        answers |= await self._name_nics(pods, claims, answers, deadline)
         for answer in answers.values():
             if isinstance(answer, prepared_claims.Claim):
                 self._prepared(answer)
@@ -125,19 +127,15 @@ class Plugin:
                 task.cancel()
 
     async def _company(
-        self, claims: Sequence[allocated_claims.ResourceClaim | str | None], deadline: float
+        self, pods: pod_claims.PodClaims, claims: Sequence[allocated_claims.ResourceClaim | str | None], deadline: float
     ) -> list[prepared_claims.Claim] | None:
         """Return None if a pod has one claim with GPUs at most, else those of its other claims that are prepared."""
         # A claim that cannot be read now may be prepared by the pod's next call.
         with_gpus = [wanted for wanted in claims if isinstance(wanted, str) or self._state.claim_may_have_gpus(wanted)]
-        asked = [
-            self._state.find_other_gpu_claims_of_pods(wanted)
-            for wanted in with_gpus
-            if isinstance(wanted, allocated_claims.ResourceClaim)
-        ]
+        read = [wanted for wanted in with_gpus if isinstance(wanted, allocated_claims.ResourceClaim)]
         try:
             async with asyncio.timeout(max(0.1, deadline - time.monotonic())):
-                others = [entry for some in await asyncio.gather(*asked) for entry in some]
+                others = [entry for wanted in read for entry in await pods.find_other_gpu_claims(wanted)]
         except (*claim_owner.EXPECTED_ERRORS, TimeoutError) as error:
             log.warning("GPUs are given in no order: the pod's claims are not known", error=str(error))
             return []
@@ -158,6 +156,28 @@ class Plugin:
                 why = f"the order of GPUs of {other.reference}, which hides those of its pod's other claims, stays: {error}"
                 failed |= {entry.uid: f"{entry.reference}: {why}" for entry in batch}
         return failed
+
+    async def _name_nics(
+        self,
+        pods: pod_claims.PodClaims,
+        claims: Sequence[allocated_claims.ResourceClaim | str | None],
+        answers: Mapping[str, Answer],
+        deadline: float,
+    ) -> dict[str, Answer]:
+        """Give containers the names of their NICs; return errors if that fails, so that the kubelet calls again."""
+        prepared = [
+            wanted
+            for wanted in claims
+            if isinstance(wanted, allocated_claims.ResourceClaim)
+            if isinstance(answers[wanted.reference.uid], prepared_claims.Claim)
+        ]
+        try:
+            async with asyncio.timeout(max(0.1, deadline - time.monotonic())):
+                await pods.update_nic_variables(prepared)
+        except (*claim_owner.EXPECTED_ERRORS, TimeoutError) as error:
+            why = f"the NICs of its containers are not known yet: {str(error) or type(error).__name__}"
+            return {wanted.reference.uid: f"{wanted.reference}: {why}" for wanted in prepared}
+        return {}
 
     async def _read(
         self, reference: allocated_claims.Reference, deadline: float

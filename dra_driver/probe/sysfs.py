@@ -204,6 +204,14 @@ def nics(root: roots.Root) -> tuple[devices.Nic, ...]:
     return tuple(listed.values())
 
 
+def find_rdma_nic(root: roots.Root, bus_id: str) -> devices.Nic | None:
+    """Return the name and position of the RDMA device of a PCI function, which may be virtual, or None without one."""
+    if not (bus_id := address(bus_id)) or not (names := roots.names(function(root, bus_id) / "infiniband")):
+        return None
+    at = place(root, bus_id)
+    return devices.Nic(0, names[0], 0, bus_id, at.switch, at.root, at.numa)
+
+
 def _rdma_ports(folder: Path) -> tuple[int, str, bool]:
     """Return Gb/s, link layer and whether the link is down, of the best port. An unreadable state counts as up."""
     ports = []

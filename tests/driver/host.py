@@ -12,10 +12,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
 
-from dra_driver.claim_lifecycle import claim_owner
-from dra_driver.claims import allocated_claims, checkpoints, locks
+from dra_driver.claim_lifecycle import claim_owner, claims_api
+from dra_driver.claims import allocated_claims, checkpoints, locks, pod_containers
 from dra_driver.containers import cdi_files, contents, device_metadata, host_files
 from dra_driver.device_sharing import driver_programs, mig_instances, mps_daemons
+from dra_driver.probe import roots, sysfs
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import nodes
 from scheduler.core.model.machine_models import catalog
@@ -181,6 +182,8 @@ class Claims:
 
     def __init__(self) -> None:
         self.objects: dict[tuple[str, str], JsonObject] = {}
+        self.pods: dict[str, JsonObject] = {}
+        self.slices: list[JsonObject] = []
         self.reachable = True
         self.used: set[tuple[str, str]] | None = set()
 
@@ -201,14 +204,24 @@ class Claims:
         """Return the claims that containers use, as the kubelet has it."""
         return self.used
 
-    async def claim_names_of_pod(self, namespace: str, pod: str) -> frozenset[str]:
+    async def find(self, namespace: str, name: str) -> JsonObject | None:
+        return self.objects.get((namespace, name))
+
+    async def pod(self, namespace: str, name: str) -> pod_containers.Pod:
+        """Return a pod of `pods`. Any other has one container, which uses all claims that are reserved for it."""
         if not self.reachable:
             raise claim_owner.UnreachableError("the API server does not answer")
-        return frozenset(
-            name
-            for (space, name), obj in self.objects.items()
-            if space == namespace and pod in [consumer["name"] for consumer in obj["status"].get("reservedFor", ())]
+        if name in self.pods:
+            return pod_containers.read(self.pods[name])
+        names = frozenset(
+            claim
+            for (space, claim), obj in self.objects.items()
+            if space == namespace and name in [consumer["name"] for consumer in obj["status"].get("reservedFor", ())]
         )
+        return pod_containers.Pod(names, (frozenset((claim, "") for claim in names),))
+
+    async def pci_addresses(self, node: str) -> dict[tuple[str, str, str], str]:
+        return claims_api.pci_addresses(self.slices)
 
     async def list_allocated_claims(self) -> list[JsonObject]:
         if not self.reachable:
@@ -292,4 +305,5 @@ def parts(
         claims,
         dynamic_mig,
         claims.in_use,
+        find_rdma_nic=lambda pci_bus_id: sysfs.find_rdma_nic(roots.Root(root), pci_bus_id),
     )
