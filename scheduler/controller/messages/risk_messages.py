@@ -48,7 +48,6 @@ ADVICE = {
         "a RayJob can fail when it loses a worker, and it has no retry left",
         "raise the RayJob's backoffLimit and request no GPUs for its head",
     ),
-    Risk.GROUP_RESTARTS: Advice("an eviction can count against maxGroupRestarts", "remove maxGroupRestarts"),
     Risk.DEADLINE: Advice(
         "its activeDeadlineSeconds keeps running while it waits",
         f"replace that deadline with the annotation {names.TIME_LIMIT}",

@@ -5,6 +5,8 @@ All pods first get a DisruptionTarget condition, as in kube-scheduler, before an
 The conditions let the next leader finish an interrupted eviction: it deletes the rest of any gang in which a pod has
 one (ADR 0008).
 
+A LeaderWorkerSet counts a restart if a worker is deleted while its leader pod is not, so leader pods are deleted first.
+
 A Job counts every deleted pod that has its finalizer. Where Muster may suspend Jobs but has to delete a pod itself, it
 first removes that finalizer, as the Job controller does when it scales a Job down (ADR 19).
 """
@@ -20,7 +22,7 @@ import structlog
 from scheduler.common import faultpoint
 from scheduler.common.apiserver import backoffs, client, errors, paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.controller.writer import failed_jobs, fenced_client, kubernetes_events
+from scheduler.controller.writer import failed_jobs, fenced_client, kubernetes_events, victim_owners
 from scheduler.core.gang import effects
 from scheduler.core.model import names
 from scheduler.inputs.objects import nodes, pods
@@ -47,9 +49,6 @@ UNDELAYED_REASONS = (effects.Eviction.TIME_LIMIT.value, effects.Eviction.RESERVE
 """The evictions that a notice does not delay."""
 
 NON_REQUEUING_REASONS = frozenset(reason.value for reason in effects.Eviction if not reason.rule.requeues)
-
-CAPACITY_REASONS = frozenset(reason.value for reason in effects.Eviction if reason.rule.for_capacity)
-"""The evictions of healthy pods for the sake of others."""
 
 CUT_SHORT_MESSAGE = (
     "Muster evicted a pod of this work queue after another had succeeded, so the pod is not replaced and its work may be "
@@ -81,8 +80,7 @@ class Evictor:
     record: RecordEvent = field(default=lambda _subject, _reason, _note: None, kw_only=True)
     max_grace_s: int = field(default=0, kw_only=True)
     may_suspend: Callable[[], bool] = field(default=lambda: False, kw_only=True)
-    must_fail_its_job: Callable[[pods.Pod], bool] = field(default=lambda _: False, kw_only=True)
-    find_jobs_cut_short: Callable[[list[pods.Pod]], list[failed_jobs.Job]] = field(default=lambda _: [], kw_only=True)
+    owners: victim_owners.VictimOwners = field(default=victim_owners.VictimOwners(), kw_only=True)
     delay_replacements: Callable[[list[pods.Pod]], Awaitable[None]] | None = field(default=None, kw_only=True)
     _deletion_refusals: dict[str, str] = field(default_factory=dict, init=False)
 
@@ -103,11 +101,11 @@ class Evictor:
         Parameters
         ----------
         politely : bool
-            Wait while a PodDisruptionBudget protects the first pod. The others then follow regardless, because a
+            Wait while a PodDisruptionBudget protects the first pod, or its leader. The others then follow regardless, because a
             partial gang can't run and its replacements would wait for the rest.
         is_spared : callable
-            Called while the API server refuses to delete every pod. If it returns True, the eviction is cancelled and
-            the conditions are cleared.
+            Called while the API server refuses to delete every pod, or every leader. If it returns True, the eviction
+            is cancelled and the conditions are cleared.
         as_failure : bool
             Delete the pods without ``DisruptionTarget``, so that a Job which ignores disruptions counts them as failed.
         suspend : callable, optional
@@ -149,6 +147,7 @@ class Evictor:
                 if is_lost or has_begun:
                     await self._set_eviction_condition(pod, mark)
                     has_begun = True
+                    await self._fail_jobs_cut_short([pod], reason.value)
                     await self._drop_job_finalizer_and_delete(pod, is_lost)
                 return
             except (*errors.FAILED, fenced_client.Contended) as error:
@@ -187,20 +186,22 @@ class Evictor:
 
         Retry until that succeeds or the eviction is cancelled.
         """
-        spared = False
+        spared, first_to_go = False, members
         for failures in itertools.count(1):
             try:
-                if spared := spared or (all(pod.uid in self._deletion_refusals for pod in members) and should_cancel()):
+                if spared := spared or (
+                    all(pod.uid in self._deletion_refusals for pod in first_to_go) and should_cancel()
+                ):
                     await self.api.run_concurrently(
                         self._clear_eviction_condition(pod, eviction_condition) for pod in members
                     )
+                    for pod in first_to_go:
+                        self._deletion_refusals.pop(pod.uid, None)
                     return
                 await self.api.run_concurrently(
                     self._set_eviction_condition(pod, eviction_condition) for pod in members if not pod.evicted
                 )
-                if (reason := eviction_condition["reason"]) in CAPACITY_REASONS:
-                    for job in self.find_jobs_cut_short(members):  # First, or the deletion would complete the job.
-                        await failed_jobs.fail(self.api, job, reason, CUT_SHORT_MESSAGE)
+                await self._fail_jobs_cut_short(members, eviction_condition["reason"])
                 uncounted = self._pods_to_hide_from_job(members, eviction_condition)
                 if self.delay_replacements and uncounted:
                     await self.delay_replacements(uncounted)
@@ -210,14 +211,26 @@ class Evictor:
                             self._set_job_tracking_finalizer(pod, False) for pod in uncounted if pod.tracked
                         )
                     members, suspend = await suspend(members), None
-                if respect_disruption_budget and members:
-                    await self._remove_without_job_failures(self._call_eviction_api, members[:1], eviction_condition)
-                await self._remove_without_job_failures(self._evict_or_delete_pod, members, eviction_condition)
+                first_to_go = self.owners.find_leaders(members, self._evicting_uids) or members
+                if respect_disruption_budget:
+                    await self._remove_without_job_failures(
+                        self._call_eviction_api, first_to_go[:1], eviction_condition
+                    )
+                    respect_disruption_budget = False  # the others must follow, also after a failed attempt
+                await self._remove_without_job_failures(self._evict_or_delete_pod, first_to_go, eviction_condition)
+                gone = {pod.uid for pod in first_to_go}
+                rest = [pod for pod in members if pod.uid not in gone]
+                await self._remove_without_job_failures(self._evict_or_delete_pod, rest, eviction_condition)
                 return
             except (*errors.FAILED, fenced_client.Contended) as error:
                 problem = f"{type(error).__name__}: {error}"
                 log.error("pods not evicted yet", pods=len(members), first=members[0].key, problem=problem)
             await asyncio.sleep(RETRY_BACKOFF.pause_s(failures))
+
+    async def _fail_jobs_cut_short(self, victims: list[pods.Pod], reason: str) -> None:
+        """Fail the jobs that the deletion of the `victims` would complete without their work."""
+        for job in self.owners.find_jobs_cut_short(victims):
+            await failed_jobs.fail(self.api, job, reason, CUT_SHORT_MESSAGE)
 
     async def _set_eviction_condition(self, pod: pods.Pod, eviction_condition: Condition) -> None:
         """Write the status condition that says why a pod is evicted, and usually Muster's own copy of it."""
@@ -239,7 +252,7 @@ class Evictor:
         There are some only if Muster may suspend jobs, and the condition's reason is one after which the gang is requeued.
         """
         is_free = self.may_suspend() and eviction_condition["reason"] not in NON_REQUEUING_REASONS
-        return [pod for pod in victims if is_free and not self.must_fail_its_job(pod)]
+        return [pod for pod in victims if is_free and not self.owners.must_fail_its_job(pod)]
 
     async def _remove_without_job_failures(
         self,

@@ -6,7 +6,6 @@ from typing import NamedTuple
 from scheduler.common.apiserver import paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.controller.writer import fenced_client
-from scheduler.inputs.cluster import caches
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import observed_gangs, operators, watched_kinds
 
@@ -23,21 +22,11 @@ class Job(NamedTuple):
 def of(workload: observed_gangs.ObservedGang) -> list[Job]:
     """Return the jobs that end with a gang: its owner if that can fail, or else its pods' controllers that can."""
     namespace, controllers = workload.identity.namespace, (member.pod.owner for member in workload.members)
-    return _jobs(namespace, [workload.owner]) or _jobs(namespace, dict.fromkeys(controllers))
+    return of_owners(namespace, [workload.owner]) or of_owners(namespace, dict.fromkeys(controllers))
 
 
-def cut_short_by_eviction(cache: caches.ClusterCache, victims: Iterable[pods.Pod]) -> list[Job]:
-    """Return the jobs that would complete without the work of the `victims`, and so have to fail instead."""
-    found = []
-    for pod in victims:
-        operator = operators.registry().workloads.get(pod.owner.kind)
-        item = cache.gangs.objects.get(pod.owner.kind, pod.namespace, pod.owner.name)
-        if operator and item and operator.would_complete_without_pod(item, pod):
-            found += _jobs(pod.namespace, [pod.owner])
-    return list(dict.fromkeys(found))
-
-
-def _jobs(namespace: str, owners: Iterable[pods.Owner]) -> list[Job]:
+def of_owners(namespace: str, owners: Iterable[pods.Owner]) -> list[Job]:
+    """Return those of the `owners` that can be marked as failed."""
     kinds = ((owner, operators.registry().kinds.get(owner.kind)) for owner in owners)
     return [
         Job(paths.of(owner.api_version, kind.plural, namespace, owner.name, "status"), owner.uid, kind.failure)

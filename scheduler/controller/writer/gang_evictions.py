@@ -84,7 +84,7 @@ class GangEvictions:
         """
         if disruption_budgets.select_any(self.cache.store["budgets"], victims):
             return None
-        if any(map(self.evictor.must_fail_its_job, victims)):
+        if any(map(self.evictor.owners.must_fail_its_job, victims)):
             return None
         if self.kueue and self.kueue.can_requeue_job(victims):
             return functools.partial(job_suspender.requeue_job_and_get_remaining_pods, self.kueue, self.cache, reason)

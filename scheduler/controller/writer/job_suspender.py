@@ -92,13 +92,6 @@ def _may_be_awaited_by_argo_cd(item: JsonObject) -> bool:
     return any(key.startswith(ARGO_CD_KEYS) for key in (*gang_specs.labels(item), *gang_specs.annotations(item)))
 
 
-def must_fail_its_job(cache: caches.ClusterCache, pod: pods.Pod) -> bool:
-    """Return whether a pod's program has its work submitted again when it is evicted, so that its Job must not."""
-    operator = operators.registry().workloads.get(pod.owner.kind)
-    item = cache.gangs.objects.get(pod.owner.kind, pod.namespace, pod.owner.name)
-    return operator is not None and item is not None and operator.must_fail_with_pod(item, pod)
-
-
 async def suspend_job_and_get_remaining_pods(
     api: fenced_client.FencedClient, cache: caches.ClusterCache, job: Job, reason: str, victims: Sequence[pods.Pod]
 ) -> list[pods.Pod]:

@@ -17,6 +17,5 @@ class Risk(StrEnum):
     RESTART_POLICY = "RestartPolicy"
     RUN_POLICY_RETRIES = "RunPolicyRetries"
     RAY_JOB_RETRIES = "RayJobRetries"
-    GROUP_RESTARTS = "GroupRestarts"
     DEADLINE = "Deadline"
     RUN_TIME = "RunTime"

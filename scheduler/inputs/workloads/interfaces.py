@@ -468,6 +468,14 @@ class WorkloadOperator(GangOperator):
         """Return whether the controller `item` would report success if this pod were evicted before its work is done."""
         return False
 
+    def find_leader_of_worker(self, pod: pods.Pod, objects: gang_specs.Objects) -> pods.Pod | None:
+        """Return the pod whose deletion ends this pod too, unless that is terminating already."""
+        return None
+
+    def counts_restart_for_lost_worker(self, item: JsonObject) -> bool:
+        """Return whether the controller `item` answers a deleted worker by deleting its leader, and counts a failure."""
+        return False
+
     def replaces_terminating_pod(self, item: JsonObject, pod: pods.Pod) -> bool:
         """Return whether the controller `item` would replace its evicted pod while that is still terminating."""
         return False

@@ -219,11 +219,10 @@ def test_a_rayjob_and_not_a_cluster_without_one(spec, failed, risk):
     assert (risk_of(created_by(ray_job, cluster), ray_job, requeues=True), risk_of(cluster)) == (risk, Risk.NONE)
 
 
-@pytest.mark.parametrize(("group", "risk"), [({}, Risk.NONE), ({"maxGroupRestarts": 0}, Risk.GROUP_RESTARTS)])
-def test_a_leaderworkerset(group, risk):
-    item = made(leader_worker_sets.API, leader_worker_sets.KIND, {"leaderWorkerTemplate": group})
+def test_a_leaderworkerset_without_restarts():
+    item = made(leader_worker_sets.API, leader_worker_sets.KIND, {"leaderWorkerTemplate": {"maxGroupRestarts": 0}})
     pod = pod_of(made("apps/v1", "StatefulSet", {}), {leader_worker_sets.NAME: "train"})
-    assert survival.find_risk(GANG, [pod], Cluster(item)) is risk
+    assert survival.find_risk(GANG, [pod], Cluster(item)) is Risk.NONE
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,6 @@ from dataclasses import dataclass, replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import annotations, gangs, names, reasons
-from scheduler.core.model.eviction_risks import Risk
 from scheduler.inputs.objects import pod_spreading, pods, service_specs
 from scheduler.inputs.workloads import (
     gang_names,
@@ -108,12 +107,22 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
         group = pod.labels.get(GROUP_INDEX) or pod.name.removeprefix(f"{owner}-")
         return replica(pod.namespace, owner, group) if _INDEX.fullmatch(group) or _is_hashed(pod) else None
 
-    def find_eviction_risks(
-        self, item: JsonObject, members: Sequence[pods.Pod], objects: gang_specs.Objects
-    ) -> Iterator[Risk]:
-        """A set runs until it is deleted, so evictions would sooner or later use up any number of restarts."""
-        if ((item.get("spec") or {}).get("leaderWorkerTemplate") or {}).get("maxGroupRestarts") is not None:
-            yield Risk.GROUP_RESTARTS
+    def find_leader_of_worker(self, pod: pods.Pod, objects: gang_specs.Objects) -> pods.Pod | None:
+        """A leader that is younger than the worker belongs to the replica that replaces the worker's."""
+        if pod.labels.get(WORKER_INDEX) == "0":
+            return None
+        leaders = (
+            other
+            for other in objects.pods_with_label(NAME, pod.labels[NAME])
+            if (other.namespace, other.labels.get(WORKER_INDEX)) == (pod.namespace, "0")
+            and other.labels.get(GROUP_INDEX) == pod.labels.get(GROUP_INDEX)
+        )
+        return next((each for each in leaders if not each.deleting and each.created <= pod.created), None)
+
+    def counts_restart_for_lost_worker(self, item: JsonObject) -> bool:
+        group = (item.get("spec") or {}).get("leaderWorkerTemplate") or {}
+        counts = any(group.get(name) is not None for name in ("maxGroupRestarts", "restartBackoff"))
+        return counts and group.get("restartPolicy") not in ("None", "Default")
 
     def read_service_spec(self, item: JsonObject) -> service_specs.ServiceSpec:
         group = (item.get("spec") or {}).get("leaderWorkerTemplate") or {}

@@ -23,7 +23,6 @@ from scheduler.controller.writer import (
     devices_free,
     event_recorder,
     evictors,
-    failed_jobs,
     fenced_client,
     job_suspender,
     leader_listeners,
@@ -31,6 +30,7 @@ from scheduler.controller.writer import (
     pod_binder,
     recovery,
     replacement_delays,
+    victim_owners,
 )
 from scheduler.core.gang import decision_machine
 from scheduler.core.model import time_limits
@@ -241,8 +241,7 @@ class Term:
                 record=recorder.record,
                 max_grace_s=self.config.max_grace_s,
                 may_suspend=self.cache.gangs.objects.may_suspend,
-                must_fail_its_job=functools.partial(job_suspender.must_fail_its_job, self.cache),
-                find_jobs_cut_short=functools.partial(failed_jobs.cut_short_by_eviction, self.cache),
+                owners=victim_owners.VictimOwners(self.cache.gangs.objects),
                 delay_replacements=functools.partial(replacement_delays.begin, writer.fenced, self.cache),
             ),
             lambda uid, answer: planner.answer(uid, answer),
