@@ -35,7 +35,7 @@ def reports(machine: decision_machine.Machine) -> Iterator[events.Event]:
             yield events.Bound(placed.gang.name)
     for entry in machine.queue.waiting.values():
         if entry.awaits_new_pods:
-            yield events.GangChanged(entry.gang)
+            yield events.GangChanged(entry.submitted_gang)
     for each in (*machine.placed_gangs, *machine.queue.waiting.values()) if machine.config.awaits_pods else ():
         record, is_waiting = machine.gang_history.history_of(each.gang.name), each.gang.name not in machine.placed_gangs
         may_be_asked = is_waiting or record.hosts or each.resumable

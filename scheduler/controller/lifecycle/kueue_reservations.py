@@ -45,7 +45,7 @@ def prepare(ctx: Context, workload: ObservedGang, reserver: str, now: float) -> 
 
 def _update_queued(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> Step[None]:
     """Tell the decision machine what has changed about a queued gang without pods. It keeps its position."""
-    queued, asked = ctx.machine.queue.waiting[gang.key].gang, workload.gang
+    queued, asked = ctx.machine.queue.waiting[gang.key].submitted_gang, workload.gang
     assert asked is not None
     if queued != asked:
         gang.see(workload)

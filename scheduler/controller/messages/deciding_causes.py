@@ -159,6 +159,7 @@ RULES = {
     "NodesReserved": CauseRule(CAPACITY_REASONS),
     "QuotaReserved": CauseRule({Reason.QUOTA}, remedy=None),
     "ReservationDebt": CauseRule(CAPACITY_OR_QUOTA_REASONS),
+    "UnitLacksRoles": CauseRule({Reason.QUEUED}, "see why the pods of that role wait, or scale it to zero", alone=True),
     "BehindLaterJob": CauseRule({Reason.QUEUED}, remedy=None),
     "OverFairShare": CauseRule({Reason.QUEUED}, alone=True),
     "BehindUnusedQuota": CauseRule({Reason.QUEUED}, alone=True),

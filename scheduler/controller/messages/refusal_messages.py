@@ -322,6 +322,8 @@ wording.define(
     AssignedTooMany="{pods} pods are assigned to {domain}, which allows only {most}",
     # The queue and quotas.
     Behind=lambda gang: f"behind {wording.gang(gang)}",
+    UnitStartsWhole=lambda unit, roles: f"{unit} starts only with one replica each of {' and '.join(roles)}",
+    UnitLacksRoles=lambda unit, roles: f"{unit} cannot serve until a replica of {' and one of '.join(roles)} can start",
     BehindQuota=lambda gang, tenant: (
         f"behind {wording.gang(gang)}, for which the quota of {wording.tenant(tenant)} is reserved"
     ),

@@ -252,7 +252,7 @@ def count_extra_replicas_once_jobs_end(
         if name in trial.gang_history.untracked_gangs
         for holder in trial.gang_history.untracked_gangs[name].holders
     ]
-    for name in (*trial.queue.gang_names_in_order(), *trial.gang_history.gangs_in_back_off, *jobs):
+    for name in (*trial.queue.waiting, *trial.gang_history.gangs_in_back_off, *jobs):
         gang_events.remove_gang(trial, name)
     trial.capacity.remove_foreign_usage([*holders, *sorted(trial.foreign.terminating)])
     trial.handle(events.QueueAged(), trial.now)

@@ -375,11 +375,11 @@ def compare_policies_on_current_workload(
         machine.now,
         sorted(machine.placed_gangs, key=lambda placed: (-placed.elapsed_run_time_s(machine.now), placed.decision)),
     )
-    waiting = [entry.gang for entry in machine.queue.entries_in_order()]
+    waiting = [entry.submitted_gang for entry in (*machine.queue.entries_in_order(), *machine.queue.held_entries())]
     asking = [(placed.gang, placed.elapsed_run_time_s(now)) for placed in placed_gangs[-MAX_REPLAYED_GANGS:]]
     asking += [(gang, 0.0) for gang in waiting[:MAX_REPLAYED_GANGS]]
-    for gang in waiting:
-        machine.queue.remove(gang.name)
+    for name in list(machine.queue.waiting):
+        machine.queue.remove(name)
     for placed in placed_gangs:
         machine.placed_gangs.confirm_allocation(placed.gang.name)
     for gang, _ in asking:

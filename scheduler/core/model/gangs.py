@@ -208,8 +208,16 @@ class Replica:
         Whether Muster spreads the replicas of this stage. False if the pods have their own spread rules.
     warm : int
         How many of the stage's longest-running replicas are neither moved nor preempted by priority.
-    unit : str
-        Replicas pass work only to others with the same unit. "" is the default unit.
+    unit, unit_revision : str
+        Replicas pass work only to others for which both are the same. `unit` is a display name, or "" for the pool.
+    awaits : tuple of str
+        Stages that its unit has to start with, even if none of their replicas is queued.
+    unit_sizes : tuple of (str, int)
+        How many replicas each stage of its unit is to have, as far as that is known.
+    level : str
+        The level or node label at which its pods' affinity confines the whole unit to one domain, or "".
+    starts_alone : bool
+        Whether it neither waits for another stage nor is waited for, because that could last for ever.
     revision : str
         Set if a rollout replaces the service's gangs with others. Replicas of another revision then do not count for
         spread.
@@ -231,6 +239,16 @@ class Replica:
     image_nodes: tuple[str, ...] = field(default=(), compare=False)
     created: float = field(default=0.0, compare=False)
     enough: int = field(default=0, compare=False)
+    unit_revision: str = ""
+    awaits: tuple[str, ...] = field(default=(), compare=False)
+    unit_sizes: tuple[tuple[str, int], ...] = field(default=(), compare=False)
+    level: str = field(default="", compare=False)
+    starts_alone: bool = field(default=False, compare=False)
+
+    @property
+    def unit_name(self) -> str:
+        """The display name of its unit of serving, or "" if it is in none."""
+        return self.unit or self.pool
 
     @property
     def pool_or_service_name(self) -> str:

@@ -1,21 +1,23 @@
 """Determines which service and inference pool a gang serves, and in which stage, such as prefill or decode.
 
 An InferencePool that selects the pods takes precedence. Next is the pool annotation of the pods or of their service,
-then a KServe service, and then llm-d's configuration for sleeping servers. KServe creates the InferencePool of an
-LLMInferenceService only after its pods.
+then a KServe service, llm-d's configuration for sleeping servers, and what else the labels say that the stages have in
+common. KServe and Helm create an InferencePool only after its pods.
 """
 
+import itertools
 import math
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import fabrics, gangs, names
 from scheduler.inputs.cluster import caches
 from scheduler.inputs.node_rules import framework
-from scheduler.inputs.objects import pods
+from scheduler.inputs.objects import pods, service_specs
 from scheduler.inputs.workloads import identities, interfaces, observed_gangs, operators, services
 
 POOL = "InferencePool"
@@ -29,11 +31,40 @@ LLM_SERVICE, PART_OF = "app.kubernetes.io/name", {"app.kubernetes.io/part-of": "
 SLEEPER = "dual-pods.llm-d.ai/inference-server-config"
 """The annotation on pods that request GPUs on which llm-d wakes or starts a server with this configuration."""
 
-LLM_D_ROLE, SET_ROLE = "llm-d.ai/role", "disaggregatedset.x-k8s.io/role"
+SET = "disaggregatedset.x-k8s.io"
+LLM_D_ROLE, SET_ROLE = "llm-d.ai/role", f"{SET}/role"
 """The labels with a pod's inference stage, used by llm-d's router and by LeaderWorkerSet's DisaggregatedSet."""
 
-UNIT = tuple(f"disaggregatedset.x-k8s.io/{part}" for part in ("name", "slice", "revision"))
-"""The labels that identify one revision of one DisaggregatedSet slice, whose prefill and decode pods work together."""
+DYNAMO_ROLES = "nvidia.com/dynamo-component-type", "nvidia.com/dynamo-sub-component-type"
+"""The labels with the stage of a Dynamo worker, in the API versions v1beta1 and v1alpha1."""
+
+KSERVE_COMPONENT = "app.kubernetes.io/component"
+KSERVE_WORKER_STAGES = {
+    "llminferenceservice-workload-worker": "decode",
+    "llminferenceservice-workload-worker-prefill": "prefill",
+}
+"""The stages of the workers of an LLMInferenceService, by `KSERVE_COMPONENT`. Only their leaders have a role label."""
+
+LLM_D_MODELS = "llm-d.ai/guide", "llm-d.ai/model"
+"""The labels that llm-d's Deployments of one model have in common."""
+
+
+class UnitLabels(NamedTuple):
+    """The labels by which the pods of one kind of object show their unit of serving: its object, part and revision."""
+
+    kind: str
+    name: str
+    revision: str
+    part: str = ""
+    marks: Mapping[str, str] = {}
+
+
+UNITS = (
+    UnitLabels("DisaggregatedSet", f"{SET}/name", f"{SET}/revision", f"{SET}/slice"),
+    UnitLabels("DynamoGraphDeployment", "nvidia.com/dynamo-graph-deployment-name", "nvidia.com/dynamo-worker-hash"),
+    UnitLabels("LLMInferenceService", LLM_SERVICE, "serving.kserve.io/llmisvc-revision", marks=PART_OF),
+)
+"""The first row that matches counts, because Dynamo and KServe can create a DisaggregatedSet. Otherwise a pool is a unit."""
 
 STAGES = ("encode", "prefill", "decode", "encode-prefill", "encode-decode")
 """The values of llm-d's role label that name a stage. A pod with any other value runs all stages."""
@@ -72,24 +103,37 @@ def replica(
     members: Sequence[pods.Pod], own: interfaces.ServiceMembership | None, cache: caches.ClusterCache
 ) -> gangs.Replica | None:
     """Describe the replica that some pods form, or return None if they are in no service (`own`) and in no pool."""
-    selecting = next(selecting_pools(members, cache), None)
     spec = cache.services.spec(own.service) if own else None
-    pool = _called(selecting) if selecting is not None else next(_named(members, spec.pool if spec else ""), "")
-    if not (pool or own):
+    found = place_in_unit(members, spec, cache)
+    if not (found.pool or own):
         return None
     has_own_spread = any(rule.skew for pod in members for rule in pod.shared_rules)
-    return gangs.Replica(
-        pool,
-        _stage(members),
-        spread=(bool(pool) or cache.options.spreads_services) and not has_own_spread,
-        warm=(warm_replicas(selecting) or 0) if selecting is not None else 0,
-        unit=next(("/".join(pod.labels.get(key, "") for key in UNIT) for pod in members if UNIT[0] in pod.labels), ""),
+    return replace(
+        found,
+        spread=(bool(found.pool) or cache.options.spreads_services) and not has_own_spread,
         service=own.service if own else None,
         revision=own.revision if own and members[0].owner.kind == services.REPLICA_SET else "",
         image_nodes=_image_nodes(members, cache),
         created=spec.created if spec else 0.0,
         enough=spec.enough if spec else 0,
     )
+
+
+def place_in_unit(
+    members: Sequence[pods.Pod], spec: service_specs.ServiceSpec | None, cache: caches.ClusterCache
+) -> gangs.Replica:
+    """Return the pool, unit and stage of a replica's pods or pod templates. `spec` is that of their service."""
+    selecting, stage = next(selecting_pools(members, cache), None), stage_of(members)
+    pool = _called(selecting) if selecting is not None else next(_named(members, spec.pool if spec else ""), "")
+    warm = (warm_replicas(selecting) or 0) if selecting is not None else 0
+    for pod, row in itertools.product(members, UNITS) if stage else ():
+        if (name := pod.labels.get(row.name)) and row.marks.items() <= pod.labels.items():
+            whole, part = f"{row.kind} {pod.namespace}/{name}", pod.labels.get(row.part)
+            unit, revision = f"{whole}, slice {part}" if part else whole, pod.labels.get(row.revision, "")
+            return gangs.Replica(pool or whole, stage, warm=warm, unit=unit, unit_revision=revision)
+    if stage and not pool and (model := "/".join(filter(None, map(members[0].labels.get, LLM_D_MODELS)))):
+        pool = f"Model {members[0].namespace}/{model}"
+    return gangs.Replica(pool, stage, warm=warm)
 
 
 def _image_nodes(members: Iterable[pods.Pod], cache: caches.ClusterCache) -> tuple[str, ...]:
@@ -158,11 +202,14 @@ def _named(members: Iterable[pods.Pod], of_service: str) -> Iterator[str]:
             yield f"InferenceServerConfig {pod.namespace}/{name}"
 
 
-def _stage(members: Iterable[pods.Pod]) -> str:
+def stage_of(members: Iterable[pods.Pod]) -> str:
     """Return the inference stage from the pods' labels, such as "prefill", or "" if they run all stages."""
-    for pod in members:
-        if (stage := pod.labels.get(LLM_D_ROLE, "")) in STAGES:
+    for labels in (pod.labels for pod in members):
+        named = (stage for key in (LLM_D_ROLE, *DYNAMO_ROLES) if (stage := labels.get(key)) in STAGES)
+        if stage := next(named, "") or labels.get(SET_ROLE, ""):
             return stage
-        if stage := pod.labels.get(SET_ROLE, ""):
+        if LLM_D_ROLE in labels:
+            return ""
+        if stage := KSERVE_WORKER_STAGES.get(labels.get(KSERVE_COMPONENT, ""), ""):
             return stage
     return ""

@@ -32,7 +32,8 @@ class ServiceSpec:
     exempt : int
         How many replicas a rollout leaves outdated: those below its partition, or all if it is paused or manual.
     templates : tuple of (int, Pod)
-        The pods with devices of a new replica, each with their number. They have only their requests.
+        The pods with devices of a new replica, each with their number. They have only their requests,
+        labels and annotations.
     created : float
         The object's creation time in seconds since 1970.
     template : JsonObject or None
@@ -46,6 +47,8 @@ class ServiceSpec:
         The object's own annotations among `CONSENT`.
     controller : Owner
         The object that created this one, such as an InferenceService.
+    announced : int
+        How many replicas that object has said it will give this one, which it creates empty or grows step by step.
     """
 
     api_version: str
@@ -65,6 +68,12 @@ class ServiceSpec:
     hold: str = ""
     consent: tuple[tuple[str, str], ...] = ()
     controller: pods.Owner = pods.Owner()
+    announced: int = 0
+
+    @property
+    def intended(self) -> int:
+        """How many replicas it is to have in the end."""
+        return max(self.wanted, self.announced)
 
     @property
     def enough(self) -> int:
@@ -115,6 +124,8 @@ def with_devices(item: JsonObject, template: JsonObject | None, count: int = 1) 
         pod = pods.read({"metadata": metadata, "spec": requested})
     except ValueError:
         return ()
+    own = (template or {}).get("metadata") or {}
+    pod = replace(pod, labels=own.get("labels") or {}, annotations=own.get("annotations") or {})
     return (
         ((count, pod),)
         if count > 0 and (pod.claims or plugin_resources.filter_accelerator_amounts(pod.extended))

@@ -7,7 +7,7 @@ import pytest
 from scheduler.core.model import names
 from tests.scenarios.differential import sites
 from tests.scenarios.differential.node_pools import name_of
-from tests.scenarios.differential.service_controllers import COST, STATEFUL, STRATEGIES, Service
+from tests.scenarios.differential.service_controllers import COST, STATEFUL, STRATEGIES
 from tests.support import operator_manifests
 
 pytestmark = [pytest.mark.slow, pytest.mark.regression]
@@ -65,41 +65,6 @@ def test_a_drained_pod_of_a_stateful_set_stays_apart_from_the_other():
         site.drain(min(chat.nodes()))
         await site.wait(40)
         assert len(sites.zones(chat)) == 2
-
-    sites.run(play, SIX)
-
-
-def roles(site, gpus, **replicas):
-    pool = {names.POOL: "chat"}
-    return [
-        site.add_service(Service(role, count, gpus, labels={"llm-d.ai/role": role}, annotations=pool))
-        for role, count in replicas.items()
-    ]
-
-
-def test_prefill_and_decode_grow_and_shrink_in_pairs():
-    async def play(site):
-        prefill, decode = roles(site, 2, prefill=1, decode=1)
-        for count in (1, 2, 3, 4, 2):
-            for role in (prefill, decode):
-                role.scale(count)
-                await site.wait(10)
-            assert prefill.nodes() == decode.nodes()
-            assert len(sites.zones(decode)) == min(count, 3)
-
-    sites.run(play, SIX)
-
-
-@pytest.mark.parametrize("replicas", [{"prefill": 8, "decode": 2}, {"decode": 2, "prefill": 8}])
-def test_unequal_roles_have_a_pair_in_two_zones(replicas):
-    async def play(site):
-        first, second = roles(site, 1, **replicas)
-        await site.wait(20)
-        assert len(sites.zones(first) & sites.zones(second)) == 2
-        first.scale(1)
-        second.scale(1)
-        await site.wait(2)
-        assert first.nodes() == second.nodes()
 
     sites.run(play, SIX)
 

@@ -16,6 +16,7 @@ from scheduler.controller.lifecycle.holds import (
     stopped_jobs,
     unknown_schedulers,
     unplaced_members,
+    whole_units,
 )
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.inputs.cluster import foreign_devices
@@ -63,6 +64,7 @@ HOLDS: tuple[Hold, ...] = (
     _apply_only_before_start(unplaced_members.plan_with_gang),
     _apply_only_before_start(unplaced_members.hold_while_member_would_preempt),
     _apply_only_before_start(unplaced_members.hold_until_members_fit),
+    _apply_only_before_start(whole_units.describe_unit),
     group_minimum.hold_until_group_minimum,
     stale_gangs.hold_in_place_for_grace_period,
     stale_gangs.hold_in_place_if_restart_is_futile,

@@ -5,12 +5,13 @@ this replica. The preferences, strongest first:
 
 1. No zone, rack or node has all replicas of the service.
 2. A small domain that has more partners than replicas of the same stage.
-3. A rack with a partner, or else a zone with one. A replica that begins a new pair may also go to a new zone.
+3. A rack with a partner, or else a zone with one.
 4. No zone, rack or node has more than a third of the stage's replicas, or half if there are only two domains. Below
    the zone, that is no reason to break up an idle node.
 5. GPUs or nodes where the same model runs or ran, or nodes that have its image, unless that breaks up an idle node.
 
-A replica never waits for these preferences, and never accepts less GPU bandwidth for them.
+For a unit of serving, they apply within the domain that `unit_domains` has chosen. A replica never waits for these
+preferences, and never accepts less GPU bandwidth for them.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -34,9 +35,6 @@ MIN_DOMAINS_PER_STAGE = 3
 
 ZONE = "zone"
 """The level whose domains are too far apart for cooperating replicas to be split across them."""
-
-DECODE = "decode"
-"""The stage that never begins a new pair, because pools usually have more of these replicas than of their partners."""
 
 MAX_NODE_SETS_TRIED = 8
 """The maximum number of node sets that are tried for one replica, best first."""
@@ -185,7 +183,7 @@ def improve_replica_placement(
     if reached % (LOADED + 1) == LOADED and not _did_all_gpus_run_model(fleet, placement, past):
         reached -= 1
     for grade in np.unique(whole[free & (whole > reached)])[::-1][:MAX_NODE_SETS_TRIED]:
-        closed = [*_largest_domains_outside_mask(fleet.tree, whole >= grade)]
+        closed = [*largest_domains_outside(fleet.tree, whole >= grade)]
         if grade % (LOADED + 1) == LOADED:
             closed += _exclusions_for_gpus_without_model(fleet, past)
         better = place(gangs.with_excluded_domains(gang, closed))
@@ -212,9 +210,7 @@ def place_again_on_partly_used_node(
     fits = node_capacity.count_fitting_pods_by_node(snapshot, search.score.compile_request(gang.roles[0].request)) > 0
     used = fits & ~_mask_idle_nodes(snapshot) & (fleet.shape == fleet.shape[row])
     other = (
-        place(gangs.with_excluded_domains(gang, [*_largest_domains_outside_mask(fleet.tree, used)]))
-        if used.any()
-        else None
+        place(gangs.with_excluded_domains(gang, [*largest_domains_outside(fleet.tree, used)])) if used.any() else None
     )
     if not isinstance(other, placements.Placement) or other.bandwidth_mb_s < placement.bandwidth_mb_s:
         return placement
@@ -231,7 +227,7 @@ def domains_that_reduce_redundancy(
 ) -> list[str]:
     """Return the domains to which a replica on `current_nodes` cannot move without making its service less redundant."""
     levels = _score_nodes_by_redundancy(tree, _build_replica_group(other_replicas))
-    return [*_largest_domains_outside_mask(tree, levels >= levels[list(current_nodes)].min())]
+    return [*largest_domains_outside(tree, levels >= levels[list(current_nodes)].min())]
 
 
 def redundancy_after_rollout_and_now(
@@ -305,9 +301,11 @@ def _group_related_replicas(peers: Iterable[Peer], replica: gangs.Replica) -> _R
         each for each in peers if each.replica.service != replica.service or each.replica.revision == replica.revision
     ]
     own = [each for each in staying if each.replica.stage == replica.stage]
-    rivals = [each for each in own if each.replica.unit == replica.unit]
+    unit = replica.unit, replica.unit_revision
+    in_unit = [each for each in staying if (each.replica.unit, each.replica.unit_revision) == unit]
+    rivals = [each for each in in_unit if each.replica.stage == replica.stage]
     siblings = [each for each in rivals if each.replica.service == replica.service]
-    partners = [each for each in staying if each.replica.stage != replica.stage and each.replica.unit == replica.unit]
+    partners = [each for each in in_unit if each.replica.stage != replica.stage]
     return _RelatedReplicas(*map(_build_replica_group, (own, rivals, siblings, partners)))
 
 
@@ -322,11 +320,8 @@ def _score_nodes_by_replica_preferences(
     The service's redundancy counts first, then closeness to the replicas that it works with, then an even spread.
     """
     tree, none = search.topology_tree, np.zeros(len(search.snapshot.topology.nodes), dtype=np.int64)
-    begins_pair = len(related_replicas.rivals) == len(related_replicas.partners) and bool(
-        gang.replica and gang.replica.stage != DECODE
-    )
     near = (
-        _score_nodes_by_partner_closeness(tree, related_replicas.rivals, related_replicas.partners, begins_pair)
+        _score_nodes_by_partner_closeness(tree, related_replicas.rivals, related_replicas.partners)
         if related_replicas.partners
         else none
     )
@@ -353,15 +348,13 @@ def _score_nodes_by_partner_closeness(
     tree: trees.CompiledTree,
     same_stage_replicas: _ReplicaGroup,
     other_stage_replicas: _ReplicaGroup,
-    starts_new_pair: bool,
 ) -> Ints:
     """Score each node for a new inference replica by its closeness to the replicas that it works with.
 
     For a decode replica, `other_stage_replicas` are the prefill replicas, and `same_stage_replicas` the other decode
     replicas that use them. The finest level at which the node's domain has more replicas of the other stage than of the
     same stage counts first. Then comes the finest level above the node at which it has any partner, so that surplus
-    replicas still spread over the nodes of a rack. For a replica that `starts_new_pair`, a zone without partners is as
-    good as a rack with one.
+    replicas still spread over the nodes of a rack.
     """
     levels = len(tree.levels)
     outnumbered, accompanied = np.zeros((2, tree.ancestor.shape[1]), dtype=np.int64)
@@ -373,8 +366,6 @@ def _score_nodes_by_partner_closeness(
         outnumbered[theirs > ours] = level
         if level < levels - 1:
             accompanied[theirs > 0] = level
-    for zone in (level for level in range(1, levels) if starts_new_pair and _is_zone_level(tree, level)):
-        accompanied[other_stage_replicas.count_domain_replicas_per_node(tree, zone) == 0] = accompanied.max()
     return np.asarray(outnumbered * levels + accompanied)
 
 
@@ -465,7 +456,7 @@ def _did_all_gpus_run_model(
     return all((place.node, gpu) in had for place in own for gpu in place.gpus)
 
 
-def _largest_domains_outside_mask(tree: trees.CompiledTree, open_nodes: NDArray[np.bool_]) -> Iterator[str]:
+def largest_domains_outside(tree: trees.CompiledTree, open_nodes: NDArray[np.bool_]) -> Iterator[str]:
     """Yield the names of the largest domains that contain none of `open_nodes`."""
     before = np.concatenate(([0], np.cumsum(open_nodes)))
     empty = before[tree.last_node] == before[tree.first_node]

@@ -112,6 +112,7 @@ def refine_waiting_reason(machine: decision_machine.MachineView, refusal: Reject
         steps = ()
     if entry is None:
         return refusal
+    entry = machine.queue.entry_tried_for(entry)
     probe = probes.PlacementProbe(machine, entry.gang, entry)
     return _apply_refinement_steps(
         probe,
@@ -131,7 +132,8 @@ def diagnose_why_gang_waits(machine: decision_machine.MachineView, gang_name: st
         return None
     if refusal.reason not in (Reason.QUOTA, Reason.QUEUED, Reason.SLOW) and not refusal.is_capacity_free_soon:
         # Otherwise this is only computed during a scheduling pass.
-        refusal = scheduling_pass.add_terminating_pods_cause(machine, machine.queue.waiting[gang_name], refusal)
+        entry = machine.queue.entry_tried_for(machine.queue.waiting[gang_name])
+        refusal = scheduling_pass.add_terminating_pods_cause(machine, entry, refusal)
     return refine_waiting_reason(machine, refusal)
 
 

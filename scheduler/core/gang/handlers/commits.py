@@ -4,14 +4,16 @@ from dataclasses import replace
 
 from scheduler.core.gang import effects, machine_state
 from scheduler.core.gang.constraints import followed_gangs
-from scheduler.core.gang.handlers import gang_starts, notice_periods
+from scheduler.core.gang.handlers import gang_starts, notice_periods, unit_starts
 from scheduler.core.gang.preemption import eviction_search, rights
 from scheduler.core.gang.queries import demands
+from scheduler.core.gang.strategies import unit_remainders
 from scheduler.core.gang.strategies.proposals import Proposal, Strategy
 
 
 def try_commit_proposal(state: machine_state.MachineState, proposal: Proposal) -> bool:
     """Carry out a checked proposal. Return False if its evictions have to wait; it is then proposed again later."""
+    proposal = unit_remainders.add_useless_replicas_to_victims(state, proposal)
     demand, now = proposal.demand, state.now
     if proposal.victims_and_moved_gangs:
         needed = proposal.needed_grants if demand.entry else ()
@@ -38,13 +40,17 @@ def try_commit_proposal(state: machine_state.MachineState, proposal: Proposal) -
         gang_starts.apply_placement_to_running_gang(
             state, state.placed_gangs[demand.gang.name], placement, demand.kept, now
         )
-    elif proposal.later_moves is None:
-        gang_starts.start_gang(state, demand.entry, placement, now)
-    else:
+    elif proposal.later_moves is not None:
         demand.entry.moved_services, demand.entry.planned_moves = tuple(services), proposal.later_moves
+    elif demand.entry.joint:
+        unit_starts.start_replicas(state, demand.entry.joint, placement)
+    else:
+        gang_starts.start_gang(state, demand.entry, placement, now)
     for each in proposal.moves:
         entry = state.queue.waiting[each.running.gang.name]
         gang_starts.start_gang(state, entry, replace(each.placement, gang=entry.gang), now)
+    if state.handover is None:  # Otherwise further replacements are to come, and the pass after them regroups.
+        unit_starts.regroup_waiting_replicas(state)
     return True
 
 

@@ -196,7 +196,9 @@ def requeue_gangs_after_back_off(state: machine_state.MachineState, now: float) 
 def update_kueue_admission(state: machine_state.MachineState, event: events.AdmissionChanged) -> bool:
     """Update a gang's Kueue admission, and return whether the gang waits or runs. It keeps its position or devices."""
     if (entry := state.queue.remove(event.name)) is not None:
-        state.enqueue(replace(entry.gang, admitted_by=event.admitted_by), entry.submission_number, entry.since)
+        state.enqueue(
+            replace(entry.submitted_gang, admitted_by=event.admitted_by), entry.submission_number, entry.since
+        )
         state.queue.waiting[event.name].awaits_new_pods = entry.awaits_new_pods
     elif event.name in state.placed_gangs:
         state.placed_gangs.set_kueue_admission(event.name, event.admitted_by)
@@ -211,7 +213,7 @@ def update_recovery_state(state: machine_state.MachineState, event: events.Recov
     entry = state.queue.waiting.get(event.name)
     if entry is not None and entry.is_recovering != (event.awaited_nodes is not None):
         state.queue.remove(event.name)
-        state.enqueue(entry.gang, entry.submission_number, entry.since)
+        state.enqueue(entry.submitted_gang, entry.submission_number, entry.since)
         state.queue.waiting[event.name].awaits_new_pods = entry.awaits_new_pods
     return event.name not in state.placed_gangs
 

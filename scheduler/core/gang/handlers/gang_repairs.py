@@ -35,7 +35,9 @@ def apply_gang_change(state: machine_state.MachineState, event: events.GangChang
         has_estimate = state.gang_history.history_of(gang.name).lasts_s is not None
         if has_estimate and entry.gang.expected_s != gang.expected_s:  # The user changed the estimate.
             state.gang_history.set_run_time_estimate(gang.name, state.run_time_history.run_time_for_queue_order_s(gang))
-        if differs := _fields_whose_change_requeues_gang(entry.gang) != _fields_whose_change_requeues_gang(gang):
+        if differs := _fields_whose_change_requeues_gang(entry.submitted_gang) != _fields_whose_change_requeues_gang(
+            gang
+        ):
             state.queue.remove(gang.name)
             state.enqueue_or_reject(gang, entry.submission_number, entry.since)
         return returns or differs
@@ -84,7 +86,8 @@ def apply_gang_change(state: machine_state.MachineState, event: events.GangChang
 def _fields_whose_change_requeues_gang(gang: gangs.Gang) -> tuple[object, ...]:
     """Return a gang with the fields that its equality ignores, but whose change requeues a waiting gang."""
     has_survivors = any(role.followers and role.followers.are_running for role in gang.roles)
-    return gang, gang.companions, gang.replica and gang.replica.enough, has_survivors
+    own = gang.replica
+    return gang, gang.companions, own and (own.enough, own.awaits, own.level, own.starts_alone), has_survivors
 
 
 def allocate_or_reserve_for_future_pods(

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from scheduler.core.gang.tenant_specs import ANY
 from scheduler.core.gang.tenants import cluster_models, quota_cover, quotas
-from scheduler.core.model import activities, devices, divisions, gangs, nodes, plugin_resources
+from scheduler.core.model import activities, devices, divisions, gangs, nodes, plugin_resources, serving_units
 from scheduler.core.placement import placements
 from scheduler.core.snapshot import snapshots, topologies
 
@@ -271,6 +271,7 @@ class PlacedGangs:
     _covers: dict[str, CachedCover] = field(default_factory=dict)
     resumable: dict[str, int] = field(default_factory=dict)
     _priorities: dict[str, int] = field(default_factory=dict)
+    _by_unit: dict[serving_units.UnitKey, tuple[str, ...]] = field(default_factory=dict)
 
     def __iter__(self) -> Iterator[PlacedGang]:
         return iter(self._by_name.values())
@@ -296,6 +297,7 @@ class PlacedGangs:
             dict(self._covers),
             dict(self.resumable),
             dict(self._priorities),
+            dict(self._by_unit),
         )
 
     def lowest_priority(self) -> float:
@@ -309,6 +311,14 @@ class PlacedGangs:
     def of_tenant(self, tenant: str) -> Collection[PlacedGang]:
         """Return a tenant's own gangs, in start order."""
         return self._by_tenant.get(tenant, {}).values()
+
+    def of_unit(self, unit: serving_units.UnitKey) -> list[PlacedGang]:
+        """Return the gangs of a unit of serving, in start order."""
+        return [self._by_name[name] for name in self._by_unit.get(unit, ())]
+
+    def units(self) -> Collection[serving_units.UnitKey]:
+        """Return the units of serving that have placed gangs."""
+        return self._by_unit.keys()
 
     def preemptible_summary(
         self, tenant: str, model_usage_by_gang: Mapping[str, cluster_models.MilliByModel]
@@ -347,6 +357,8 @@ class PlacedGangs:
         name = placed.gang.name
         self._store_and_invalidate_caches(placed)
         self._add_to_node_index(name, placed.placement)
+        if unit := serving_units.unit_of(placed.gang):
+            self._by_unit[unit] = (*self._by_unit.get(unit, ()), name)
         if placed.expires < math.inf:
             self._expiring.add(name)
         self._schedule_time_limit_check(placed)
@@ -362,6 +374,10 @@ class PlacedGangs:
         self._preemptible.pop(tenant, None)
         self._covers.pop(tenant, None)
         self._remove_from_node_index(name, placed.placement)
+        if unit := serving_units.unit_of(placed.gang):
+            self._by_unit[unit] = tuple(each for each in self._by_unit[unit] if each != name)
+            if not self._by_unit[unit]:
+                del self._by_unit[unit]
         self._expiring.discard(name)
         self._cancel_time_limit_check(placed)
         return placed

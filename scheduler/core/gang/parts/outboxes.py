@@ -17,13 +17,15 @@ class WaitBeforeStart(NamedTuple):
 class Outbox:
     """The scheduling decisions that result from one event, and the gangs that it queued. `because` describes the event.
 
-    `started` has the gangs that the event has started.
+    `started` has the gangs that the event has started. `has_regrouped_units` is whether `unit_starts` has queued gangs
+    again since the present round of a pass began.
     """
 
     because: str = ""
     emitted: list[effects.Effect] = field(default_factory=list)
     queued: list[str] = field(default_factory=list)
     started: dict[str, WaitBeforeStart] = field(default_factory=dict)
+    has_regrouped_units: bool = False
 
     def copy(self) -> Outbox:
         return Outbox(self.because, list(self.emitted), list(self.queued), dict(self.started))

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from scheduler.core.gang.parts.sweeps import Sweeps
 from scheduler.core.gang.tenants import quota_cover, quotas
-from scheduler.core.model import gangs, node_constraints, reasons, requests
+from scheduler.core.model import gangs, node_constraints, reasons, requests, serving_units
 from scheduler.core.placement import placements
 from scheduler.core.placement.feasibility import refusals
 
@@ -74,6 +74,13 @@ class CachedBlockers(NamedTuple):
     until: float
 
 
+class UnitHold(NamedTuple):
+    """Why no pass tries a replica: its unit lacks the `stages`. `joint` names the gang that starts them, or is ""."""
+
+    stages: tuple[str, ...]
+    joint: str = ""
+
+
 @dataclass(slots=True, eq=False)
 class QueueEntry:
     """The queue entry of one waiting gang.
@@ -112,6 +119,10 @@ class QueueEntry:
         The services of which that search has moved a replica, until they have recovered.
     planned_moves : tuple of str
         The replicas that are to follow.
+    joint : JointGang or None
+        Set if `gang` stands for the first replicas of a unit of serving; see `unit_starts`.
+    hold : UnitHold or None
+        Set if it waits for other replicas of its unit. It then has no position, and a request group of its own.
     """
 
     gang: gangs.Gang
@@ -137,6 +148,13 @@ class QueueEntry:
     moved_services: tuple[gangs.ServiceName, ...] = ()
     planned_moves: tuple[str, ...] = ()
     moves_sought: object = None
+    joint: serving_units.JointGang | None = None
+    hold: UnitHold | None = None
+
+    @property
+    def submitted_gang(self) -> gangs.Gang:
+        """The gang without the other replicas that it has been joined with."""
+        return self.joint.replicas[0] if self.joint else self.gang
 
     @property
     def negated_priority(self) -> int:
@@ -364,6 +382,8 @@ class Queue:
         Whether gangs that an advance reservation may treat differently get different request groups.
     equivalence_classes : dict of EquivalenceClass to list
         Their entries in queue order.
+    units : dict of UnitKey to dict of gang name to None
+        The waiting gangs of each unit of serving. Those under a hold are only here and in `waiting`.
     """
 
     by_tenant: bool = False
@@ -377,6 +397,7 @@ class Queue:
     tenant_queues: dict[int, dict[str, TenantQueue]] = field(default_factory=dict)
     equivalence_classes: dict[EquivalenceClass, list[RankedEntry]] = field(default_factory=dict, init=False)
     sweeps: Sweeps = field(default_factory=Sweeps, init=False)
+    units: dict[serving_units.UnitKey, dict[str, None]] = field(default_factory=dict, init=False)
 
     def copy(self) -> Queue:
         """Return an independent copy, including the cached rejections."""
@@ -391,6 +412,8 @@ class Queue:
         other._priority_order = [
             (rank, turn, other.waiting[each.gang.name]) for rank, turn, each in self._priority_order
         ]
+        other.units = {unit: dict(names) for unit, names in self.units.items()}
+        other.waiting |= {each.gang.name: replace(each) for each in self.held_entries()}
         return other
 
     def add(
@@ -401,6 +424,8 @@ class Queue:
         self.added += 1
         entry = QueueEntry(gang, (-gang.priority, due, number), self.added, now, group, is_large=is_large)
         self.waiting[gang.name] = entry
+        if unit := serving_units.unit_of(gang):
+            self.units.setdefault(unit, {})[gang.name] = None
         self.sweeps.adjust_waiting_count(gang, +1)
         insort(self._order, (entry.attempt_order_key, entry.entry_id, entry))
         self._add_to_group_and_indexes(entry)
@@ -408,7 +433,7 @@ class Queue:
 
     def reposition_entry(self, entry: QueueEntry, at_front: bool, is_large: bool) -> None:
         """Change a gang's position within its priority, in a queue that is ordered by deadline."""
-        if entry.is_recovering or (at_front, is_large) == (entry.is_at_front_of_priority, entry.is_large):
+        if entry.hold or entry.is_recovering or (at_front, is_large) == (entry.is_at_front_of_priority, entry.is_large):
             return
         before = entry.attempt_order_key, entry.entry_id
         entry.key = entry.negated_priority, FRONT if at_front else entry.deadline, entry.submission_number
@@ -437,23 +462,52 @@ class Queue:
     def remove(self, name: str) -> QueueEntry | None:
         """Remove and return the named gang's entry, or None if it is not queued."""
         entry = self.waiting.pop(name, None)
-        if entry is not None:
-            entry.has_left_queue = True
-            self.sweeps.adjust_waiting_count(entry.gang, -1)
-            for order in (self._order, self.equivalence_classes[entry.equivalence_class]):
-                del order[bisect_left(order, (entry.attempt_order_key, entry.entry_id))]
-            if not self.equivalence_classes[entry.equivalence_class]:
-                del self.equivalence_classes[entry.equivalence_class]
-            if entry.priority_deadline < math.inf:
-                del self._priority_order[
-                    bisect_left(self._priority_order, (entry.priority_deadline_sort_key, entry.entry_id))
-                ]
-            entry.request_group.count -= 1
-            if self.by_tenant:
-                self._remove_from_tenant_queue(entry)
-            if not entry.request_group.count:
-                del self.request_groups[entry.request_group.key]
+        if entry is None:
+            return None
+        if self.units and (unit := serving_units.unit_of(entry.gang)):
+            del self.units[unit][name]
+            if not self.units[unit]:
+                del self.units[unit]
+        if entry.hold is None:
+            self._remove_from_order_and_indexes(entry)
         return entry
+
+    def hold(self, name: str, hold: UnitHold) -> None:
+        """Take a gang's position away, so that no pass tries it. To undo that, remove it and add it again."""
+        entry = self.waiting[name]
+        self._remove_from_order_and_indexes(entry)
+        own_group = replace(entry.request_group, heap=[], count=0, refusal=None)
+        self.waiting[name] = replace(entry, hold=hold, request_group=own_group, has_left_queue=False)
+
+    def held_entries(self) -> Iterator[QueueEntry]:
+        """Yield the replicas that wait for others of their unit."""
+        return (entry for names in self.units.values() for name in names if (entry := self.waiting[name]).hold)
+
+    def entries_held_for(self, entry: QueueEntry) -> list[QueueEntry]:
+        """Return the replicas that wait for a joint gang to start. For other gangs there are none."""
+        unit = serving_units.unit_of(entry.gang) if entry.joint else None
+        return [other for name in self.units[unit] if (other := self.waiting[name]).hold] if unit else []
+
+    def entry_tried_for(self, entry: QueueEntry) -> QueueEntry:
+        """Return the joint gang's entry that a held replica waits for, or else `entry`."""
+        return self.waiting.get(entry.hold.joint, entry) if entry.hold else entry
+
+    def _remove_from_order_and_indexes(self, entry: QueueEntry) -> None:
+        entry.has_left_queue = True
+        self.sweeps.adjust_waiting_count(entry.gang, -1)
+        for order in (self._order, self.equivalence_classes[entry.equivalence_class]):
+            del order[bisect_left(order, (entry.attempt_order_key, entry.entry_id))]
+        if not self.equivalence_classes[entry.equivalence_class]:
+            del self.equivalence_classes[entry.equivalence_class]
+        if entry.priority_deadline < math.inf:
+            del self._priority_order[
+                bisect_left(self._priority_order, (entry.priority_deadline_sort_key, entry.entry_id))
+            ]
+        entry.request_group.count -= 1
+        if self.by_tenant:
+            self._remove_from_tenant_queue(entry)
+        if not entry.request_group.count:
+            del self.request_groups[entry.request_group.key]
 
     def unblock_groups_that_may_fit(self, free_gpus: int) -> None:
         """After capacity was freed, allow new placement attempts for the gangs that need at most `free_gpus` whole GPUs."""

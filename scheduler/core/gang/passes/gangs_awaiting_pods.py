@@ -40,7 +40,7 @@ def _find_gangs_needing_reservation(state: machine_state.MachineState) -> list[q
     """Return the first few gangs that await new pods, may preempt, and have a higher priority than some waiting gang."""
     lowest, awaiting_pods = (
         state.queue.lowest_priority(),
-        (each for each in state.queue.waiting.values() if each.awaits_new_pods),
+        (each for each in state.queue.waiting.values() if each.awaits_new_pods and not each.hold),
     )
     able = (each for each in awaiting_pods if each.gang.preempts and each.gang.priority > lowest)
     return heapq.nsmallest(MAX_RESERVATIONS, able, key=lambda each: each.key)

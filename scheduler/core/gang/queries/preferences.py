@@ -17,7 +17,7 @@ from scheduler.core.gang.constraints import (
 )
 from scheduler.core.gang.constraints.label_values import Answer
 from scheduler.core.gang.constraints.soft_constraints import RequestAndPlacement
-from scheduler.core.gang.queries import healthy_nodes, pod_fitting, replicas
+from scheduler.core.gang.queries import healthy_nodes, pod_fitting, replicas, unit_domains
 from scheduler.core.gang.queries.demands import Demand
 from scheduler.core.gang.state_views import StateView
 from scheduler.core.model import gangs, reasons
@@ -96,15 +96,12 @@ def _prefer_meeting_soft_constraints(
 def _apply_replica_preferences(
     context: PlacementContext, request: gangs.Gang, placement: placements.Placement
 ) -> RequestAndPlacement:
-    """Spread the replicas of a service, go where its weights are cached, and spare idle nodes."""
+    """Keep a unit of serving together, spread a service, go where its weights are cached, and spare idle nodes."""
     if not context.demand.kept:
-        placement = replicas.improve_replica_placement(
-            context.state,
-            context.search_inputs_for_free_capacity,
-            request,
-            placement,
-            context.place_under_hard_constraints,
-        )
+        search = context.search_inputs_for_free_capacity
+        choice = unit_domains.UnitChoice(request, placement, context.place_under_hard_constraints)
+        request, placement, place = unit_domains.prefer_domain_of_unit(context.state, search, context.demand, choice)
+        placement = replicas.improve_replica_placement(context.state, search, request, placement, place)
     return spread_placement.pin_pods_to_placement_nodes(
         context.free.topology, request, placement
     ) if placement.wish else request, placement

@@ -21,8 +21,10 @@ class ReplacementMatch(NamedTuple):
 
 def find_gang_by_name(state: state_views.StateView, name: str) -> gangs.Gang | None:
     """Return the named gang if it is placed, waiting, or running on devices not yet tracked; otherwise None."""
-    entry = state.placed_gangs[name] if name in state.placed_gangs else state.queue.waiting.get(name)
-    return entry.gang if entry else state.gang_history.find_untracked_gang(name)
+    if name in state.placed_gangs:
+        return state.placed_gangs[name].gang
+    entry = state.queue.waiting.get(name)
+    return entry.submitted_gang if entry else state.gang_history.find_untracked_gang(name)
 
 
 def get_gang_grants(state: state_views.StateView, name: str) -> Sequence[snapshots.Grant]:

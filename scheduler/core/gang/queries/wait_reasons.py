@@ -7,15 +7,28 @@ from scheduler.core.gang import state_views
 from scheduler.core.gang.parts import queues
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.queries import demands, exclusions, placing
-from scheduler.core.model import causes, gangs, reasons
+from scheduler.core.model import causes, gangs, reasons, serving_units
 from scheduler.core.model.causes import Cause
 from scheduler.core.snapshot import node_masks
+
+
+def find_lasting_rejection(state: state_views.StateView, gang: gangs.Gang) -> reasons.Rejection | None:
+    """Return a permanent rejection if a gang can never fit in the cluster or in its quota, otherwise None."""
+    refused = state.ledger.find_quota_rejection(gang)
+    never = refused if refused and refused.permanent else None
+    if never is None or never.reason is not reasons.Reason.QUOTA:
+        never = state.permanent_rejection(gang) or never
+    return never
 
 
 def find_basic_reason(
     state: state_views.StateView, entry: queues.QueueEntry, is_external_query: bool = False
 ) -> reasons.Rejection:
     """Return the basic reason why a gang waits: quota, lack of capacity, or its queue position."""
+    entry = state.queue.entry_tried_for(entry)
+    if entry.hold and entry.gang.replica:
+        lacks = Cause.from_facts("UnitLacksRoles", unit=entry.gang.replica.unit_name, roles=entry.hold.stages)
+        return reasons.Rejection(entry.gang.name, reasons.Reason.QUEUED, causes=(lacks,))
     refused = (
         None if state.ledger.is_within_tenant_limits(entry.gang) else state.ledger.find_quota_rejection(entry.gang)
     )
@@ -32,6 +45,9 @@ def add_gang_specific_causes(
     state: state_views.StateView, entry: queues.QueueEntry, rejection: reasons.Rejection
 ) -> reasons.Rejection:
     """Adapt a rejection that identical gangs share to one gang, adding its name and the reservations that affect it."""
+    name, entry = entry.gang.name, state.queue.entry_tried_for(entry)
+    if entry.joint:
+        rejection = rejection.with_causes_appended(joint_start_cause(entry.joint))
     if rejection.reason is reasons.Reason.QUOTA and entry.gang.name in state.reservations.with_purpose(Purpose.QUOTA):
         rejection = rejection.with_causes_appended(causes.QUOTA_RESERVED)
     if entry.gang.name in state.notices.postponed:
@@ -48,8 +64,15 @@ def add_gang_specific_causes(
     )
     return replace(
         rejection.with_causes_appended(own.nodes_reserved_cause) if own and own.nodes else rejection,
-        gang=entry.gang.name,
+        gang=name,
     )
+
+
+def joint_start_cause(joint: serving_units.JointGang) -> Cause:
+    """Return the cause which says that a rejection is about one replica of each of several stages."""
+    assert joint.gang.replica is not None
+    stages = tuple(map(serving_units.stage_of, joint.replicas))
+    return Cause.from_facts("UnitStartsWhole", unit=joint.gang.replica.unit_name, roles=stages)
 
 
 def advance_reservation_causes(state: state_views.StateView, gang: gangs.Gang) -> Iterator[Cause]:

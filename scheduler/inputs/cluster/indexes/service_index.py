@@ -34,6 +34,11 @@ class ServiceIndex:
         """Return the services whose replicas are single pods with devices, also if they have none now."""
         return [self[name] for name in sorted(self._specs) if self._specs[name].template]
 
+    def in_namespace(self, namespace: str) -> list[services.Service]:
+        """Return a namespace's services that have or would create pods with devices."""
+        with_devices = (name for name, spec in self._specs.items() if spec.templates)
+        return [self[name] for name in sorted({name for name in (*with_devices, *self._pods) if name[0] == namespace})]
+
     def with_pods(self) -> list[ServiceName]:
         return sorted(self._pods)
 

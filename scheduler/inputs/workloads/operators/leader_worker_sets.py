@@ -45,6 +45,9 @@ SIZE = "leaderworkerset.sigs.k8s.io/size"
 EXCLUSIVE = "leaderworkerset.sigs.k8s.io/exclusive-topology"
 SUBGROUP_EXCLUSIVE = "leaderworkerset.sigs.k8s.io/subgroup-exclusive-topology"
 
+INTENDED = "disaggregatedset.x-k8s.io/initial-replicas"
+"""The annotation on a set with the number of replicas that its DisaggregatedSet is going to give it."""
+
 SETS = watched_kinds.WatchedKind[JsonObject](
     "leaderworkerset.x-k8s.io", "leaderworkersets", ("v1",), "Each replica is a gang.", KIND
 )
@@ -129,7 +132,12 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
         worker, size = group.get("workerTemplate"), group.get("size")
         leader = service_specs.with_devices(item, group.get("leaderTemplate") or worker)
         workers = service_specs.with_devices(item, worker, size - 1 if isinstance(size, int) else 0)
-        return replace(_service_spec(item), templates=leader + workers)
+        announced = gang_specs.annotations(item).get(INTENDED, "")
+        return replace(
+            _service_spec(item),
+            templates=leader + workers,
+            announced=int(announced) if _INDEX.fullmatch(announced) else 0,
+        )
 
     def first_stage_identity(self, identity: observed_gangs.Identity) -> observed_gangs.Identity:
         return replace(identity, name=identity.name.partition(".")[0])

@@ -1,0 +1,99 @@
+"""Starts a unit of serving whole or not at all.
+
+While some stages of a unit have no placed replica, the first waiting replica of each of them is part of one joint gang.
+That is queued under the name of the oldest of them, and the unit's other replicas are held: they wait, but no pass tries
+them. Once the unit has every stage, they are ordinary gangs again.
+"""
+
+from dataclasses import replace
+
+from scheduler.core.gang import machine_state
+from scheduler.core.gang.constraints import joint_gangs
+from scheduler.core.gang.handlers import gang_starts
+from scheduler.core.gang.parts import queues
+from scheduler.core.gang.parts.reserved_capacity import Purpose
+from scheduler.core.gang.queries import units, wait_reasons
+from scheduler.core.model import gangs, serving_units
+from scheduler.core.placement import placements
+
+
+def regroup_waiting_replicas(state: machine_state.MachineState) -> None:
+    """Bring the queue entries of all units in line with the stages that they lack now."""
+    for unit in list(state.queue.units):
+        _regroup_unit(state, unit)
+
+
+def start_replicas(
+    state: machine_state.MachineState,
+    joint: serving_units.JointGang,
+    placement: placements.Placement,
+) -> None:
+    """Start each replica of a joint gang on its part of the placement."""
+    for part in joint_gangs.split_placement(joint, placement, state.placement_search_inputs):
+        entry = state.queue.waiting[part.gang.name]
+        gang_starts.start_gang(state, replace(entry, gang=part.gang), part, state.now)
+    for replica in joint.replicas:  # Only now is it known which nodes are left for their followers.
+        gang_starts.reserve_for_missing_followers(state, replica.name, state.now, starting=True)
+
+
+def _regroup_unit(state: machine_state.MachineState, unit: serving_units.UnitKey) -> None:
+    waiting = units.waiting_replicas(state, unit)
+    missing = units.missing_stages(state, unit, waiting)
+    # Of each stage the oldest goes first, but one whose pods exist goes before one whose pods were evicted.
+    firsts: dict[str, queues.QueueEntry] = {}
+    for entry in sorted(waiting, key=lambda each: (each.awaits_new_pods, each.submission_number)):
+        if (stage := serving_units.stage_of(entry.gang)) in missing:
+            firsts.setdefault(stage, entry)
+    active, joint, hold = waiting, None, queues.UnitHold(missing)
+    if absent := tuple(stage for stage in missing if stage not in firsts):
+        active, hold = [], queues.UnitHold(absent)
+    elif len(missing) == 1:
+        active = [entry for entry in waiting if serving_units.stage_of(entry.gang) in missing]
+    elif missing and (joint := _join(state, [*firsts.values()])):
+        active, hold = [state.queue.waiting[joint.gang.name]], queues.UnitHold(missing, joint.gang.name)
+
+    held = {entry.gang.name for entry in waiting} - {entry.gang.name for entry in active}
+    for name in list(state.queue.units[unit]):
+        own = joint if joint and joint.gang.name == name else None
+        _requeue_if_changed(state, state.queue.waiting[name], own, hold if name in held else None)
+    is_new = joint is not None and joint is not active[0].joint
+    if joint and is_new and (never := wait_reasons.find_lasting_rejection(state, joint.gang)):
+        state.dequeue_and_reject(state.queue.waiting[joint.gang.name], never)
+
+
+def _join(state: machine_state.MachineState, entries: list[queues.QueueEntry]) -> serving_units.JointGang | None:
+    """Return the joint gang of some waiting replicas: the one that is queued already, unless they have changed."""
+    replicas: list[gangs.Gang] = [each.submitted_gang for each in entries]
+    queued = entries[0].joint
+    if queued and [*map(id, queued.replicas)] == [*map(id, replicas)]:
+        return queued
+    return joint_gangs.join_replicas(replicas, state.scoring.topology)
+
+
+def _requeue_if_changed(
+    state: machine_state.MachineState,
+    entry: queues.QueueEntry,
+    joint: serving_units.JointGang | None,
+    hold: queues.UnitHold | None,
+) -> None:
+    """Queue a replica again at its position: as a `joint` gang, under a `hold`, or with neither as it was submitted."""
+    if entry.joint is joint and entry.hold == hold:
+        return
+    name = entry.gang.name
+    state.queue.remove(name)
+    state.enqueue(joint.gang if joint else entry.submitted_gang, entry.submission_number, entry.since)
+    queued = state.queue.waiting[name]
+    queued.joint, queued.awaits_new_pods = joint, entry.awaits_new_pods
+    if hold:
+        state.queue.hold(name, hold)
+        _drop_reservations_and_preemptions(state, name)
+    state.outbox.has_regrouped_units = True
+
+
+def _drop_reservations_and_preemptions(state: machine_state.MachineState, name: str) -> None:
+    """End what is set aside for a gang that no pass will try for now."""
+    for purpose in (Purpose.STARVING, Purpose.QUOTA, Purpose.NOTICE, Purpose.ABSENT, Purpose.NOMINAL):
+        if state.reservations.remove(purpose, name):
+            state.queue.unblock_groups_that_may_fit(state.snapshot.free_gpu_count)
+    state.notices.postponed.pop(name, None)
+    state.notices.from_earlier_passes.pop(name, None)

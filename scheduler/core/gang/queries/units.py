@@ -1,0 +1,37 @@
+"""Which replicas a unit of serving has, and which stages it lacks."""
+
+from collections.abc import Iterable
+
+from scheduler.core.gang.parts import queues
+from scheduler.core.gang.state_views import StateView
+from scheduler.core.model import gangs, serving_units
+
+
+def waiting_replicas(state: StateView, unit: serving_units.UnitKey) -> list[queues.QueueEntry]:
+    """Return a unit's waiting replicas that can start together with others.
+
+    The later pods of a replica are no replica of their own.
+    """
+    entries = (state.queue.waiting[name] for name in state.queue.units.get(unit, ()))
+    return [each for each in entries if _can_start_with_others(state, each.submitted_gang)]
+
+
+def missing_stages(
+    state: StateView, unit: serving_units.UnitKey, waiting: Iterable[queues.QueueEntry]
+) -> tuple[str, ...]:
+    """Return the stages that the `waiting` replicas do or await, and for which no replica has devices."""
+    replicas = filter(None, (each.gang.replica for each in waiting))
+    missing = {stage for each in replicas for stage in (each.stage, *each.awaits)}
+    missing -= {
+        serving_units.stage_of(each.gang) for each in state.placed_gangs.of_unit(unit) if not each.is_terminating
+    }
+    if missing:
+        untracked = (each.gang for each in state.gang_history.untracked_gangs.values())
+        missing -= {serving_units.stage_of(gang) for gang in untracked if serving_units.unit_of(gang) == unit}
+    return tuple(sorted(missing))
+
+
+def _can_start_with_others(state: StateView, gang: gangs.Gang) -> bool:
+    is_follower = any(map(state.is_tracking_gang, gang.parents))
+    is_elastic = gang.min_pods_to_start < gang.size
+    return gang.replica is not None and not (is_follower or is_elastic or gang.replica.starts_alone)

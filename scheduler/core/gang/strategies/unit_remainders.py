@@ -1,0 +1,78 @@
+"""Keeps a preemption from leaving replicas that cannot serve, because their unit has lost the last of another stage."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from scheduler.core.gang.constraints import joint_gangs
+from scheduler.core.gang.preemption import rights
+from scheduler.core.gang.queries import demands, placing
+from scheduler.core.gang.queries.trials import TrialState
+from scheduler.core.gang.state_views import StateView
+from scheduler.core.gang.strategies.proposals import Proposal
+from scheduler.core.model import gangs, serving_units
+from scheduler.core.placement.evictions.victim_search import CandidateVictim
+
+
+def add_useless_replicas_to_victims(state: StateView, proposal: Proposal) -> Proposal:
+    """Add further victims to a proposal, so that each unit that it breaks either serves again or frees all its devices.
+
+    No replica is added if the lost stages can restart on free devices, and only spare ones if those make that possible.
+    A replica stays if the preemptor has no right to it, or if its eviction would violate a disruption budget.
+    """
+    for unit in dict.fromkeys(filter(None, (serving_units.unit_of(each.gang) for each in proposal.victims))):
+        if more := _find_further_victims(state, proposal, unit):
+            proposal = replace(proposal, victims=[*proposal.victims, *more])
+    return proposal
+
+
+def _find_further_victims(state: StateView, proposal: Proposal, unit: serving_units.UnitKey) -> list[CandidateVictim]:
+    evicted = {each.gang.name for each in proposal.victims if not each.kept_ranks}
+    members = [each.gang for each in state.placed_gangs.of_unit(unit) if not each.is_terminating]
+    replicas = [gang for gang in members if not any(name in state.placed_gangs for name in gang.parents)]
+
+    def with_followers(replica: gangs.Gang) -> list[gangs.Gang]:
+        return [gang for gang in members if gang is replica or gang.is_follower_of(replica.name)]
+
+    intact = [each for each in replicas if evicted.isdisjoint(gang.name for gang in with_followers(each))]
+    kept = {serving_units.stage_of(each): each for each in reversed(intact)}
+    lost = {stage: each for each in replicas if (stage := serving_units.stage_of(each)) not in kept}
+    if not (lost and kept):
+        return []
+    context = demands.build_eviction_context(state, proposal.demand)
+    own = rights.PreemptionRights(proposal.request, context)
+
+    def as_victims(replicas: Sequence[gangs.Gang]) -> Iterator[list[CandidateVictim]]:
+        for parts in map(with_followers, replicas):
+            found = (own.find_right_to_preempt(state.placed_gangs[gang.name]) for gang in parts)
+            victims = [context.build_candidate(gang) for gang in parts]
+            if all(right and not right.keeps for right in found) and not any(each.violated_budgets for each in victims):
+                yield victims
+
+    further: list[CandidateVictim] = []
+    for spare in ([], *as_victims([each for each in reversed(intact) if each not in kept.values()])):
+        further += spare
+        if _can_restart(state, proposal, further, [*lost.values()]):
+            return further
+    return [*further, *(victim for victims in as_victims([*kept.values()]) for victim in victims)]
+
+
+def _can_restart(
+    state: StateView, proposal: Proposal, further_victims: Sequence[CandidateVictim], replicas: Sequence[gangs.Gang]
+) -> bool:
+    """Return whether some evicted replicas have quota and devices again after a proposal with further victims."""
+    victims = [*proposal.victims_and_moved_gangs, *further_victims]
+    after = TrialState(state, victims, proposal.removed_pods, proposal.needed_grants).simulated_state
+    ledger = after.ledger.what_if_copy()
+    if proposal.demand.entry:
+        ledger.adjust_usage_by_gang(proposal.request, +1)
+    joint = joint_gangs.join_replicas(replicas, state.scoring.topology)
+    if joint is None or not ledger.has_quota_for(joint.gang):
+        return False
+    request = placing.build_restricted_request(after, joint.gang)
+    # Its pods' affinity confines it to the domain of the replicas that stay.
+    level = next((each.replica.level for each in replicas if each.replica and each.replica.level), "")
+    tree = state.scoring.topology.tree
+    if (depth := tree.level_index(level)) is not None:
+        node = state.placed_gangs[replicas[0].name].placement.grants[0].node
+        request = replace(request, within=tree.names[tree.ancestor[depth][node]])
+    return placing.fits_under_hard_constraints(after, after.capacity.free_capacity_for(request), request)
