@@ -95,7 +95,8 @@ class ServedPools(framework.NodeRule):
             half = gangs.Balance(fabrics.NODE_LEVEL, identity.key, most=math.ceil(gang.size / 2), soft=True)
             gang = replace(gang, balances=(half,))
         if found := replica(every, own, context.cache):
-            gang = replace(gang, replica=found)
+            # Kueue's check answers for one Workload, and Kueue may be waiting for that answer to admit the other stage.
+            gang = replace(gang, replica=replace(found, starts_alone=context.templates is not None))
         return seen if gang is seen.gang else replace(seen, gang=gang)
 
 

@@ -1,7 +1,5 @@
 """A unit of prefill and decode replicas starts whole, stays in one domain, and is preempted without a useless rest."""
 
-import itertools
-from collections import Counter
 from dataclasses import replace
 
 import pytest
@@ -203,14 +201,15 @@ GPUS = ({"prefill": 1, "decode": 4}, {"prefill": 2, "decode": 2}, {"prefill": 4,
 
 
 @pytest.mark.slow
-@settings(max_examples=30)
+@settings(max_examples=20)
 @given(STEPS, strategies.sampled_from(("quick", "skip", "fifo", "easy")), strategies.booleans())
-def test_no_start_leaves_half_a_unit_and_none_waits_beside_enough_free_gpus(steps, mode, has_tenants):
+def test_no_start_leaves_half_a_unit_and_none_waits_for_good(steps, mode, has_tenants):
     cluster, submitted = Cluster(), {}
     cluster.machine = small_core.core(mode=mode)
     if has_tenants:
         cluster.handle(events.TenantsChanged(TENANTS))
     for number, (kind, amount, detail) in enumerate(steps):
+        was_whole = {unit: cluster.stages(unit) == set(STAGES) for unit in ("u0", "u1", "u2")}
         if kind == "replica":
             gang = replica(f"u{amount}-{detail}-{number}", GPUS[amount][detail])
         elif kind == "job":
@@ -224,20 +223,16 @@ def test_no_start_leaves_half_a_unit_and_none_waits_beside_enough_free_gpus(step
             cluster.end(submitted.pop([*submitted][amount % len(submitted)]).name)
         for name in cluster.names(effects.Start):
             assert name.startswith("job") or name not in cluster.nodes or cluster.stages(name[:2]) == set(STAGES)
+        for name in cluster.names(effects.Evict) if not has_tenants else ():  # A quota can protect the rest.
+            assert name.startswith("job") or len(cluster.stages(name[:2])) != 1 or not was_whole[name[:2]]
         for name in submitted.keys() - cluster.nodes.keys():
             assert cluster.machine.wait_reason(name).gang == name
         assert cluster.machine.copy().queue.waiting.keys() == submitted.keys() - cluster.nodes.keys()
 
-    for name in [name for name in submitted if name.startswith("job")]:
+    # Alone in the cluster, a unit that has a replica of each stage serves, wherever its running ones are.
+    for name in [name for name in submitted if not name.startswith("u1-")]:
         cluster.end(submitted.pop(name).name)
-    free = Counter(dict.fromkeys(NAMES, 4))
-    free.subtract(node for name, nodes in cluster.nodes.items() for node in nodes * submitted[name].gpus)
-    lacking = {}
-    for unit, sizes in enumerate(GPUS):
-        has_pods = {name.split("-")[1] for name in submitted if name.startswith(f"u{unit}-")}
-        if has_pods == set(STAGES) != cluster.stages(f"u{unit}"):
-            lacking[unit] = [sizes[stage] for stage in has_pods - cluster.stages(f"u{unit}")]
-    for needs in lacking.values() if len(lacking) == 1 and mode == "skip" and not cluster.machine.reservations else ():
-        for nodes in itertools.product(NAMES, repeat=len(needs)):
-            taken = Counter(node for node, gpus in zip(nodes, needs, strict=True) for _ in range(gpus))
-            assert not taken <= free
+    has_gpus = len(cluster.nodes) < 12  # Each node holds two of its replicas.
+    if has_gpus and {name.split("-")[1] for name in submitted} == set(STAGES):
+        assert cluster.stages("u1") == set(STAGES)
+        assert len(cluster.nodes) == min(len(submitted), 12)

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.scenarios.differential import sites
-from tests.scenarios.differential.service_controllers import RECREATE, Service
+from tests.scenarios.differential.service_controllers import RECREATE, Controller, Service
 
 pytestmark = pytest.mark.slow
 
@@ -80,6 +80,24 @@ def test_a_role_that_is_scaled_to_zero_blocks_nothing_and_one_without_pods_only_
         assert "cannot serve until a replica of decode can start" in site.events("GangWaiting", "prefill")[-1]
         await site.wait(40)
         assert prefill.ready()
+
+    sites.run(play, "aa")
+
+
+@pytest.mark.parametrize(("admitted_s", "starts_s"), [(100, 100), (1000, 300)])
+def test_a_role_that_kueue_has_not_admitted_blocks_the_other_only_for_minutes(admitted_s, starts_s):
+    async def play(site):
+        ours = site.gates()["schedulingGates"]
+        gates = {"schedulingGates": [*ours, {"name": "kueue.x-k8s.io/admission"}]}
+        service = Service("decode", 1, 8, labels=LABELS["llm-d"]("decode"))
+        decode = site.services["decode"] = Controller(site.cluster, service, lambda: gates)
+        prefill = role(site, "prefill", 1, 2)
+        await site.wait(starts_s - 10)
+        assert not prefill.ready()
+        for pod in decode.active() if admitted_s == starts_s else ():
+            site.cluster.patch("pods", sites.name_of(pod), {"spec": {"schedulingGates": ours}})
+        await site.wait(30)
+        assert (len(prefill.ready()), len(decode.ready())) == (1, admitted_s == starts_s)
 
     sites.run(play, "aa")
 
