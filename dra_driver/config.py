@@ -12,7 +12,6 @@ from scheduler.core.model.machine_models import catalog
 
 KUBELET = Path("/var/lib/kubelet")
 
-COMPUTE_DOMAINS = "compute-domain.nvidia.com"
 """NVIDIA's driver for NVLink domains of several nodes."""
 
 Absolute = Annotated[Path, pydantic.AfterValidator(lambda path: _absolute(path))]
@@ -183,8 +182,8 @@ class Config(pydantic.BaseModel):
         The other driver's folder proves nothing, because it outlasts that driver.
         """
         if self.imex_channel == "auto":
-            listening = map(sockets.listens, (self.plugins / COMPUTE_DOMAINS).glob("*.sock"))
-            return COMPUTE_DOMAINS not in publishers and not any(listening)
+            listening = map(sockets.listens, (self.plugins / claims.COMPUTE_DOMAIN_DRIVER).glob("*.sock"))
+            return claims.COMPUTE_DOMAIN_DRIVER not in publishers and not any(listening)
         return self.imex_channel == "always"
 
     @property

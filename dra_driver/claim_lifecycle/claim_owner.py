@@ -335,7 +335,7 @@ class ClaimOwner:
         """Return the names of the host programs that some claims need but that are missing.
 
         IMEX (NVIDIA's service for NVLink between nodes) is listed too, with a warning, if the node needs it and it
-        is not ready. Raises one of `EXPECTED_ERRORS`.
+        is not ready. So is the IMEX channel if the driver gives none. Raises one of `EXPECTED_ERRORS`.
         """
         missing = await asyncio.to_thread(driver_programs.missing, self.parts.programs, mps=True)
         if (
@@ -343,6 +343,9 @@ class ClaimOwner:
             and await self._find_imex_problem_and_warn()
         ):
             missing.append(nodes.IMEX)
+        gives_channel = self.parts.container.gives_imex_channel
+        if any(gpu.fabric_id for gpu in machine.gpus) and not await asyncio.to_thread(gives_channel):
+            missing.append(nodes.IMEX_CHANNEL)
         return tuple(missing)
 
     async def _find_imex_problem_and_warn(self) -> str:

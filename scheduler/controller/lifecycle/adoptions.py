@@ -11,7 +11,7 @@ from scheduler.controller.lifecycle.actions import Decide, IndexPlan, Postpone, 
 from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.reports import Report, Topic
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
-from scheduler.controller.lifecycle.views import allocated_devices, link_records, running_parts
+from scheduler.controller.lifecycle.views import allocated_devices, link_records, pod_access, running_parts
 from scheduler.controller.lifecycle.views.eviction import retry_limits
 from scheduler.controller.lifecycle.views.planning import plan_members
 from scheduler.core.gang import effects, events
@@ -99,6 +99,7 @@ def _take_over(
     if (placed := ctx.placed_gang(gang)) is not None:
         gang.placement = placed.placement
         gang.links = link_records.restore(ctx.machine, gang)
+        gang.access = pod_access.of_gang(ctx.cache, ctx.machine.scoring.topology, gang.workload, placed.placement)
         yield Report(gang, Topic.ADOPTED)
         yield from _restore_notice(ctx, gang)
     _note_conflict(ctx, gang.key, placed is None, now)

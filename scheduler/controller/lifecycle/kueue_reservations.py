@@ -7,6 +7,7 @@ from scheduler.controller.lifecycle.actions import Decide, Do, Requeue, Step, Ta
 from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.phases import gang_ends
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
+from scheduler.controller.lifecycle.views import pod_access
 from scheduler.core.gang import events
 from scheduler.core.gang.queries import demands, exclusions
 from scheduler.core.gang.strategies import free_capacity, repairs
@@ -36,6 +37,7 @@ def prepare(ctx: Context, workload: ObservedGang, reserver: str, now: float) -> 
             if gang.placement is None or gang.placement.grants != placed.placement.grants:
                 gang.links = None
             gang.placement = placed.placement
+            gang.access = pod_access.of_gang(ctx.cache, ctx.machine.scoring.topology, workload, placed.placement)
         yield Do(Task.DROP_ANSWER, gang)
     if not (_moves(ctx, gang, workload) or _is_superseded(gang, workload)):
         return gang, False

@@ -22,7 +22,7 @@ from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.holds import stopped_jobs
 from scheduler.controller.lifecycle.reports import Report, Topic
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
-from scheduler.controller.lifecycle.views import allocated_devices, link_records
+from scheduler.controller.lifecycle.views import allocated_devices, link_records, pod_access
 from scheduler.controller.lifecycle.views.binding import refused_nodes
 from scheduler.controller.lifecycle.views.eviction import retry_limits
 from scheduler.controller.lifecycle.views.planning import plan_members, write_checks
@@ -152,6 +152,7 @@ def _apply(ctx: Context, gang: TrackedGang, effect: effects.Effect, now: float) 
             since = gang.lacks_nodes_since
             links = link_records.compare_now(ctx.machine, gang.key, placement, isinstance(effect, effects.Refill))
             gang.placed(placement, decision, because, links)
+            gang.access = pod_access.of_gang(ctx.cache, ctx.machine.scoring.topology, gang.workload, placement)
             if since is not None and len(placement.grants) < _count_asking(ctx, gang):
                 gang.refused(True, since)  # its remaining pods still need nodes
             yield from _start(ctx, gang, now)
@@ -236,6 +237,7 @@ def _run_on(ctx: Context, gang: TrackedGang, effect: effects.Refill) -> Step[Non
         unwritten = gang.unwritten
         links = link_records.compare_now(ctx.machine, gang.key, effect.placement, had_running_pods=True)
         gang.placed(effect.placement, effect.decision, effect.because, links)
+        gang.access = pod_access.of_gang(ctx.cache, ctx.machine.scoring.topology, gang.workload, effect.placement)
         yield from _evict_nodeless_pods(ctx, gang)
         yield from transitions.narrow_plan(gang, before, left)
         if effect.shrunk is not None:

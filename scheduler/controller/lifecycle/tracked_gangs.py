@@ -15,7 +15,7 @@ from scheduler.controller.lifecycle import gang_phases, scale_ups
 from scheduler.core.model import activities, reasons
 from scheduler.core.model.causes import Cause
 from scheduler.core.placement import placements
-from scheduler.core.placement.links import comparisons
+from scheduler.core.placement.links import comparisons, link_access
 from scheduler.core.snapshot import snapshots
 from scheduler.inputs.objects.pods import Pod
 from scheduler.inputs.workloads import observed_gangs, plans, recreated_owners, replacements
@@ -178,6 +178,8 @@ class TrackedGang:
         The nodes and devices that the decision machine assigned.
     links : Comparison or None
         How the links of `placement` compared with the best when it was chosen. It is outdated without a placement.
+    access : Access
+        Which of those links its pods can use.
     plan : Plan or None
         The plan that is written, or being written, to the API server.
     decision : int
@@ -255,6 +257,7 @@ class TrackedGang:
     status: Status = field(default_factory=Status)
     placement: placements.Placement | None = None
     links: comparisons.Comparison | None = None
+    access: link_access.Access = link_access.UNLIMITED
     plan: plans.Plan | None = None
     decision: int = 0
     because: str = ""

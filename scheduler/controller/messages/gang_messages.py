@@ -19,7 +19,7 @@ from scheduler.core.gang import effects
 from scheduler.core.gang.preemption import eviction_offers
 from scheduler.core.model import fabrics, names, plugin_resources, reasons, requests
 from scheduler.core.placement import placements
-from scheduler.core.placement.links import gang_links
+from scheduler.core.placement.links import comparisons, link_access
 from scheduler.core.placement.packing import separate_shares
 from scheduler.core.snapshot import topologies
 from scheduler.inputs import policies
@@ -169,20 +169,20 @@ def where(gang: tracked_gangs.TrackedGang, sharing: int = 0, topology: topologie
     if gang.placement is None:
         return "placed"
     links = _links(topology, gang) if topology else ""
-    return placed(gang.placement) + links + more + _sharing(gang.placement) + _scored(gang.placement)
+    return placed(gang.placement, gang.access) + links + more + _sharing(gang.placement) + _scored(gang.placement)
 
 
 def _links(topology: topologies.Topology, gang: tracked_gangs.TrackedGang) -> str:
     """Return the suffix of a placement's Event: its links, their source, and how they compare with the best."""
     if gang.placement is None:
         return ""
-    described, pods = gang_links.describe_gang_links(topology, gang.placement), gang.planned_pods
+    described, pods = link_access.describe_usable_links(topology, gang.placement, gang.access), gang.planned_pods
     names = [row.device for claim in pods[0].claims for row in claim.rows] if len(pods) == 1 else []
-    if not (text := link_messages.of_gang(described, names)):
+    if not (text := link_messages.of_gang(described, names, gang.access)):
         return ""
-    comparison = gang.links
+    comparison = gang.links and comparisons.limit_to_access(gang.links, gang.placement, gang.access)
     if comparison is not None and comparison.quality == "single":
-        return "" if described.groups[0].links.by_kubelet else f"; {text}"
+        return "" if described.groups[0].links.by_kubelet and not gang.access.nic_resource else f"; {text}"
     verdicts = link_messages.of_comparison(comparison, described) if comparison else []
     prefix = "not the best links: " if comparison and comparison.shortfalls else ""
     return "; " + "; ".join(filter(None, (text, link_messages.SOURCES[described.source], prefix + "; ".join(verdicts))))
@@ -233,8 +233,8 @@ def promised(gang: tracked_gangs.TrackedGang) -> str:
     )
 
 
-def placed(placement: placements.Placement) -> str:
-    """Describe a placement: its pod, node and device counts, its domain and the predicted bandwidth."""
+def placed(placement: placements.Placement, access: link_access.Access | None = None) -> str:
+    """Describe a placement: its pod, node and device counts, its domain and the bandwidth that the pods can use."""
     pods, nodes = len(placement.grants), len(placement.nodes)
     place = placement.domain_description
     if placement.level != fabrics.NODE_LEVEL:
@@ -242,8 +242,9 @@ def placed(placement: placements.Placement) -> str:
     total = sum(len(grant.gpus) if grant.milli else len(grant.partitions) for grant in placement.grants)
     total += sum(grant.nic_mask.bit_count() for grant in placement.grants)
     total += sum(count for grant in placement.grants for _, count in grant.accelerators)
-    mb_s, assumed = placement.bandwidth_mb_s, wording.links(placement.links_assumed)
-    speed = f", predicted {mb_s / 1000:.0f} GB/s for collective operations{assumed}" if mb_s else ""
+    mb_s = access.bandwidth_mb_s(placement) if access else link_access.bandwidth_without_access(placement)
+    limit, assumed = "up to " if access and access.assumes_nics else "", wording.links(placement.links_assumed)
+    speed = f", predicted {limit}{mb_s / 1000:.0f} GB/s for collective operations{assumed}" if mb_s else ""
     if placement.crossing:
         speed += f", expected to run {placement.crossing / 10:g} % longer than within one domain"
     return f"{reasons.format_count(pods, 'pod')} on {place}, {reasons.format_count(total, 'device')}{speed}{_served(placement)}"

@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from scheduler.core.model import devices, reasons
-from scheduler.core.placement.links import comparisons, gang_links, pod_links
+from scheduler.core.placement.links import comparisons, gang_links, link_access, pod_links
 
 SOURCES: dict[pod_links.Source, str] = {
     "discovered": "links discovered by the driver",
@@ -24,6 +24,11 @@ BETWEEN: dict[gang_links.Between, str] = {
     "nvlink": "the pods are connected by NVLink, in one NVLink domain",
     "network": "the pods communicate over the network",
 }
+
+NO_CHANNEL = (
+    "the pods share an NVLink domain but claim no IMEX channel, without which they cannot use NVLink between them and "
+    "NCCL can fail to start; create a ComputeDomain, and add its claim to the pods"
+)
 
 QUALITIES: dict[comparisons.Quality, str] = {
     "best": "no place in the cluster had better links for this request",
@@ -47,7 +52,9 @@ RAIL_REASONS: dict[comparisons.Reason, str] = {
 }
 
 
-def of_gang(links: gang_links.GangLinks, names: Sequence[str] = ()) -> str:
+def of_gang(
+    links: gang_links.GangLinks, names: Sequence[str] = (), access: link_access.Access = link_access.UNLIMITED
+) -> str:
     """Describe the devices of a placement and their connections, or return "" if it has neither GPUs nor NICs.
 
     `names` are the devices of a single pod.
@@ -71,7 +78,19 @@ def of_gang(links: gang_links.GangLinks, names: Sequence[str] = ()) -> str:
         is_open = any(each.path == "unknown" and each.source == "assumed" for each in by_kubelet)
         doubt = ", and the predicted bandwidth may not hold" * is_open
         clauses.append(f"the kubelet chooses the GPUs, so Muster does not know which ones{doubt}")
+    clauses.append(of_nics(access, communicates=links.between != "none"))
     return "; ".join(filter(None, clauses))
+
+
+def of_nics(access: link_access.Access, communicates: bool) -> str:
+    """Describe the NICs of a gang if Muster has not chosen them, or return ""."""
+    if access.lacks_nics and communicates:
+        return "no bandwidth is predicted, because pods that request no RDMA NIC use the slower pod network"
+    if access.nic_resource:
+        return f"the kubelet chooses the NICs ({access.nic_resource}), which may not be near the GPUs"
+    if access.assumes_nics and communicates:
+        return "Muster has not reserved NICs for the pods, so they may get less than the predicted bandwidth"
+    return ""
 
 
 def of_comparison(comparison: comparisons.Comparison, links: gang_links.GangLinks) -> list[str]:
@@ -80,10 +99,15 @@ def of_comparison(comparison: comparisons.Comparison, links: gang_links.GangLink
     sentences = []
     for each in comparison.shortfalls:
         if each.kind == "separate-pods":
+            gain = f"get {_speed(each.best_mb_s)}" if each.best_mb_s else "use them"
             sentences.append(
                 "separate pods cannot use the NVLinks of their node; with one pod for all its GPUs on a node, the gang "
-                f"would get {_speed(each.best_mb_s)}"
+                f"would {gain}"
             )
+        elif each.kind == "channel":
+            sentences.append(NO_CHANNEL)
+        elif each.kind == "network":
+            sentences.append(f"the best place has faster links between the pods; {_reason(each.reason, '')}")
         elif each.kind == "rails":
             why = RAIL_REASONS.get(each.reason) or _reason(each.reason, "")
             sentences.append(f"the pods' NICs are on different rails; {why}")

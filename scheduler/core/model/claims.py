@@ -15,6 +15,8 @@ from scheduler.core.model.devices import WHOLE_GPU_MILLI, Accelerator, Gpu, MigP
 DRIVER = "gpu.muster.dev"
 """The name of Muster's DRA driver, of its attribute domain, and of the DeviceClass for whole and shared GPUs."""
 
+COMPUTE_DOMAIN_DRIVER = "compute-domain.nvidia.com"
+"""The name of NVIDIA's DRA driver for IMEX channels."""
 
 MILLI = "milli"
 """The name of the consumable capacity by which GPUs are shared. A whole GPU has 1000."""

@@ -27,6 +27,9 @@ class Links(enum.StrEnum):
 SMI, MPS_CONTROL, IMEX = "nvidia-smi", "nvidia-cuda-mps-control", "nvidia-imex"
 """The programs on a node's host without which Muster's driver refuses some claims."""
 
+IMEX_CHANNEL = "imex-channel"
+"""Among `NodeTopology.lacks`: the driver gives containers no IMEX channel, so they need a claim for one."""
+
 WITHOUT_IMEX = (
     f"nodes on which {IMEX} does not work take no gang that spans nodes (start it, or set the driver's "
     "--imex-channel=never)"
@@ -79,7 +82,7 @@ class NodeTopology:
     network_mb_s : int
         The assumed inter-node bandwidth of each GPU in MB/s, or 0 if it follows from `nics` or is unknown.
     lacks : tuple of str
-        Those of `SMI`, `MPS_CONTROL` and `IMEX` that its driver reports as missing or not working.
+        Those of `SMI`, `MPS_CONTROL` and `IMEX` that its driver reports as missing or not working, and `IMEX_CHANNEL`.
 
     Raises
     ------

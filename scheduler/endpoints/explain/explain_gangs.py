@@ -15,7 +15,7 @@ from scheduler.common.apiserver import readable_namespaces
 from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.common.http import extender_messages, problems
 from scheduler.controller.lifecycle import tracked_gangs
-from scheduler.controller.lifecycle.views import allocated_devices
+from scheduler.controller.lifecycle.views import allocated_devices, pod_access
 from scheduler.controller.messages import charge_messages, gang_messages, refusal_messages, workload_names
 from scheduler.controller.writer import gang_placement, gang_statuses
 from scheduler.core.gang.constraints import replacements
@@ -325,7 +325,7 @@ class Explain:
             nodes=len(nodes),
             level=place.level if place else "",
             domain=place.domain if place else "",
-            bandwidth_mb_s=place.bandwidth_mb_s if place else 0,
+            bandwidth_mb_s=tracked.access.bandwidth_mb_s(place),
             links_assumed=bool(place and place.links_assumed),
             why=why,
             reason=about.reason.value if about.reason else "",
@@ -500,6 +500,7 @@ def recognised(workload: observed_gangs.ObservedGang, loop: loop_views.LoopView)
             loop.compiled.topology, workload.gang, grants, core.scoring, core.tiers
         )
         gang.recognised(allocated_devices.standing(loop.view.cache, workload, loop.compiled), placement, gated)
+        gang.access = pod_access.of_gang(loop.view.cache, loop.compiled.topology, workload, placement)
     elif workload.complete:
         gang.waits()
     return gang

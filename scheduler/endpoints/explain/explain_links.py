@@ -13,7 +13,7 @@ from scheduler.controller.lifecycle.views import link_records
 from scheduler.controller.messages import link_messages, workload_names
 from scheduler.core.model import devices, nodes
 from scheduler.core.placement import placements
-from scheduler.core.placement.links import comparisons, gang_links, node_trees, pod_links
+from scheduler.core.placement.links import comparisons, gang_links, link_access, node_trees, pod_links
 from scheduler.core.snapshot import snapshots, topologies
 from scheduler.endpoints.explain import answer_types, loop_views
 from scheduler.inputs.cluster import caches, foreign_usage
@@ -34,17 +34,13 @@ class PodDevices(NamedTuple):
     node_trees: list[node_trees.NodeTree]
 
 
-def links(
-    fleet: topologies.Topology, placement: placements.Placement, comparison: comparisons.Comparison | None
-) -> answer_types.Links | None:
-    """Describe the links of a placement, or return None if it has neither GPUs nor NICs."""
-    described = gang_links.describe_gang_links(fleet, placement)
-    return _links(described, comparison) if described.groups else None
-
-
-def _links(described: gang_links.GangLinks, comparison: comparisons.Comparison | None) -> answer_types.Links:
+def _links(
+    described: gang_links.GangLinks,
+    comparison: comparisons.Comparison | None,
+    access: link_access.Access = link_access.UNLIMITED,
+) -> answer_types.Links:
     return answer_types.Links(
-        text=link_messages.of_gang(described),
+        text=link_messages.of_gang(described, access=access),
         source=described.source,
         between=described.between,
         groups=list(described.groups),
@@ -55,10 +51,13 @@ def _links(described: gang_links.GangLinks, comparison: comparisons.Comparison |
 
 
 def of_gang(loop: loop_views.LoopView, gang: tracked_gangs.TrackedGang) -> answer_types.Links | None:
-    if gang.placement is None:
+    """Describe the links of a gang's placement, or return None if it has neither GPUs nor NICs."""
+    if (placement := gang.placement) is None:
         return None
-    comparison = gang.links or link_records.restore(loop.machine, gang)
-    return links(loop.machine.scoring.topology, gang.placement, comparison)
+    described = link_access.describe_usable_links(loop.machine.scoring.topology, placement, gang.access)
+    if comparison := gang.links or link_records.restore(loop.machine, gang):
+        comparison = comparisons.limit_to_access(comparison, placement, gang.access)
+    return _links(described, comparison, gang.access) if described.groups else None
 
 
 def of_pod(

@@ -10,8 +10,10 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
 from scheduler.common.http import problems
+from scheduler.controller.lifecycle.views import pod_access
 from scheduler.controller.messages import (
     gang_messages,
+    link_messages,
     refusal_messages,
     unavailable_nodes,
     unschedulable_nodes,
@@ -31,6 +33,7 @@ from scheduler.core.gang.strategies.proposals import Proposal, Strategy
 from scheduler.core.model import gangs, node_constraints, reasons
 from scheduler.core.placement import explanations, placements, scorings
 from scheduler.core.placement.evictions import preemption, victim_search
+from scheduler.core.placement.links import link_access
 from scheduler.core.snapshot import snapshots
 from scheduler.endpoints.explain import answer_types, explain_gangs, explain_policies, manifest, time_budgets
 from scheduler.inputs.claims import device_assignment, needs
@@ -212,7 +215,9 @@ class Trial:
         caller = replace(self.explainer.caller, tenants={*self.explainer.caller.tenants, gang.tenant})
         why = why and caller.rejection(replace(why, gang=why.gang.replace(AGAIN, "/")))
         ahead = sum(priority >= gang.priority for priority in self.waiting)
-        identity = asked.workload.identity
+        identity, access = asked.workload.identity, link_access.UNLIMITED
+        if place:
+            access = pod_access.of_gang(self.explainer.loop.cache, self.snapshot.topology, asked.workload, place)
         opened = clearing(search.clearing, gang, self.explainer, search.evicts) if search.clearing else None
         return answer_types.Wish(
             namespace=identity.namespace,
@@ -224,9 +229,9 @@ class Trial:
             ahead=ahead,
             level=place.level if place else "",
             domain=place.domain if place else "",
-            bandwidth_mb_s=place.bandwidth_mb_s if place else 0,
+            bandwidth_mb_s=access.bandwidth_mb_s(place),
             links_assumed=bool(place and place.links_assumed),
-            text=_outcome_text(place, why, search.better) + self._unschedulable(gang, why),
+            text=_outcome_text(place, access, why, search.better) + self._unschedulable(gang, why),
             roles=explain_gangs.roles(gang),
             members=members,
             compared=[explain_gangs.candidate(each) for each in story.compared] if place else [],
@@ -255,13 +260,19 @@ def _is_temporary(decision: placements.Placement | reasons.Rejection) -> bool:
 
 def _outcome_text(
     placement: placements.Placement | None,
+    access: link_access.Access,
     rejection: reasons.Rejection | None,
     better: better_placements.FasterPlacementWait | None,
 ) -> str:
     if placement:
-        return gang_messages.placed(placement) + (
-            f"; it would not start yet: {wording.describe([better.cause])}" if better else ""
+        communicates = placement.gang.communicates
+        clauses = (
+            gang_messages.placed(placement, access),
+            link_messages.NO_CHANNEL if access.lacks_channel and communicates else "",
+            link_messages.of_nics(access, communicates),
+            f"it would not start yet: {wording.describe([better.cause])}" if better else "",
         )
+        return "; ".join(filter(None, clauses))
     return refusal_messages.text(rejection) if rejection else ""
 
 

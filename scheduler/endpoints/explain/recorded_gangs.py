@@ -6,6 +6,7 @@ from pathlib import Path
 
 from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.core.gang import events
+from scheduler.core.placement.links import link_access
 from scheduler.endpoints.explain import answer_types, callers, explain_gangs, history
 from scheduler.inputs.workloads import observed_gangs, operators
 from scheduler.record import gang_records
@@ -80,7 +81,7 @@ def _answer(
             nodes=len(placement.nodes) if placement else 0,
             level=placement.level if placement else "",
             domain=placement.domain if placement else "",
-            bandwidth_mb_s=placement.bandwidth_mb_s if placement else 0,
+            bandwidth_mb_s=link_access.bandwidth_without_access(placement) if placement else 0,
             links_assumed=bool(placement and placement.links_assumed),
             policy=placement.policy if placement else "",
             why="this information comes from the decision log",

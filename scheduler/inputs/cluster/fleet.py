@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from scheduler.core.model import claims, levels, node_constraints
+from scheduler.core.model.nodes import IMEX_CHANNEL
 from scheduler.core.model.resource_slices import nvidia_reader, vendors
 from scheduler.core.placement import engine, scoring_policies, scorings
 from scheduler.core.placement.pricing import targets
@@ -731,7 +732,7 @@ def _kinds(machine: NodeDevices | None) -> list[Hashable]:
     """
     if machine is None or not (machine.contents or machine.plugin_devices):
         return []
-    if machine.topology.lacks:  # requests exclude such a node by its name
+    if set(machine.topology.lacks) - {IMEX_CHANNEL}:  # requests exclude such a node by its name
         return [(machine.contents, machine.topology.name)]
     return [machine.contents or (machine.topology.gpus, machine.plugin_devices)]
 

@@ -23,6 +23,8 @@ FINISHED = ("Succeeded", "Failed")
 
 SANDBOX = "PodReadyToStartContainers"
 
+IMEX_CHANNELS = "NVIDIA_IMEX_CHANNELS"
+
 DEFAULT_SCHEDULER = "default-scheduler"
 
 JOB_TRACKING = "batch.kubernetes.io/job-tracking"
@@ -220,6 +222,9 @@ class Pod:
         The PodScheduled message of a gated pod, unless that is in `unbound`.
     tolerates_unreachable_s : float or None
         See `node_selection.tolerates_unreachable_s`.
+    is_privileged, names_imex_channel : bool
+        Whether a container can open all devices of its node, and whether one asks NVIDIA's container runtime for an IMEX
+        channel. Only set for pods with devices.
     """
 
     namespace: str
@@ -289,6 +294,8 @@ class Pod:
     tolerates_out_of_service: bool = False
     is_misaligned: bool = False
     container_devices: tuple[tuple[str, int], ...] = ()
+    is_privileged: bool = False
+    names_imex_channel: bool = False
 
     @property
     def key(self) -> str:
@@ -380,6 +387,7 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
     has_devices = bool(spec.get("resourceClaims") or plugin_resources.filter_accelerator_amounts(needed.extended))
     start_error = pod_health.start_error(status) if has_devices else ""
     was_tried = has_devices and (start_error or status.get("phase") in ("Running", "Succeeded"))
+    containers = (spec.get("containers") or ()) if has_devices else ()
     return Pod(
         namespace=metadata.get("namespace", ""),
         name=metadata["name"],
@@ -432,6 +440,10 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         rejected=status.get("phase") == "Failed" and bool(status.get("reason")) and not status.get("containerStatuses"),
         is_misaligned=status.get("phase") == "Failed" and status.get("reason") == "TopologyAffinityError",
         container_devices=pod_resources.container_devices(spec) if has_devices else (),
+        is_privileged=any((each.get("securityContext") or {}).get("privileged") for each in containers),
+        names_imex_channel=any(
+            row.get("name") == IMEX_CHANNELS for each in containers for row in each.get("env") or ()
+        ),
         image_names=images.of_pod(spec) if has_devices and not spec.get("nodeName") else (),
         **_rules(metadata, spec),
     )

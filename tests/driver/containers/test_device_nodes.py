@@ -128,11 +128,11 @@ def test_channels_are_left_to_the_compute_domain_driver_if_it_is_there(tmp_path:
         return config.Config(node_name="node-a", plugins=tmp_path, **more).gives_imex_channel()
 
     assert gives() and not gives(imex_channel="never")
-    (tmp_path / config.COMPUTE_DOMAINS).mkdir()
+    (tmp_path / "compute-domain.nvidia.com").mkdir()
     assert gives(), "the folder outlasts its driver"
     for choice, given in (("auto", False), ("always", True)):
         settings = config.Config(node_name="node-a", plugins=tmp_path, imex_channel=choice)
-        assert settings.gives_imex_channel({config.COMPUTE_DOMAINS}) is given
+        assert settings.gives_imex_channel({"compute-domain.nvidia.com"}) is given
 
 
 @pytest.mark.external

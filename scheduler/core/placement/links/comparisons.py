@@ -4,7 +4,7 @@ The reasons depend on what is free, so a comparison is made once, when the gang 
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Sequence, Set
+from collections.abc import Callable, Collection, Iterator, Sequence, Set
 from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import Literal
@@ -12,15 +12,15 @@ from typing import Literal
 import msgspec
 import numpy as np
 
-from scheduler.core.model import gangs, requests
+from scheduler.core.model import gangs, reasons, requests
 from scheduler.core.placement import bandwidths, engine, placements, scorings
 from scheduler.core.placement.feasibility import node_capacity
-from scheduler.core.placement.links import better_devices, gang_links
+from scheduler.core.placement.links import better_devices, gang_links, link_access
 from scheduler.core.placement.packing import role_choice
-from scheduler.core.snapshot import demands, snapshots, topologies
+from scheduler.core.snapshot import demands, fabrics, fleet_caches, snapshots, topologies
 
 Quality = Literal["best", "worse", "unknown", "single"]
-type Kind = Literal["nvlink", "sockets", "nics", "bandwidth", "spread", "rails", "separate-pods"]
+type Kind = Literal["nvlink", "sockets", "nics", "bandwidth", "spread", "network", "rails", "separate-pods", "channel"]
 type Reason = Literal["taken", "reserved", "outweighed", "running", "request", "unrecorded"]
 
 
@@ -30,8 +30,9 @@ class Shortfall(
     """One way in which the links of a placement are worse than the best in the cluster.
 
     For `pods` of its pods, other devices have more "nvlink", fewer "sockets", closer "nics", or more "bandwidth". Or the
-    gang is "spread" beyond one domain of `level`, uses different "rails" on its nodes, or has "separate-pods" on a node,
-    which cannot use its NVLinks. `bestMbS` is the bandwidth without the shortfall.
+    gang is "spread" beyond one domain of `level`, has a slower "network" between its pods than other machines have, uses
+    different "rails" on its nodes, has "separate-pods" on a node, which cannot use its NVLinks, or lacks the IMEX
+    "channel" that NVLink between pods needs. `bestMbS` is the bandwidth without the shortfall, if that is known.
 
     The `reason` refers to the time of the placement. The better places were "taken" or unschedulable, or "reserved". Or
     one was free, as on `node`, and was "outweighed" by packing, quotas or placement rules. Or the gang had "running"
@@ -106,10 +107,46 @@ def rate_placement_link_quality(
     )
     if shortfalls:
         return Comparison(quality="worse", shortfalls=shortfalls)
+    if is_joint and (faster := search.compare_with_faster_machines()):
+        return faster
     is_open = any(_has_uncertain_links(fleet, grants[rank]) for rank in linked) or (
         is_joint and search.fits_smaller_domain_on_any_model()
     )
     return Comparison(quality="unknown" if is_open else "best")
+
+
+def limit_to_access(comparison: Comparison, placement: placements.Placement, access: link_access.Access) -> Comparison:
+    """Correct a comparison of the hardware for the links that the pods cannot use, or that Muster has not chosen."""
+    shortfalls = list(comparison.shortfalls)
+    if access.lacks_nics or access.lacks_channel:
+        shortfalls = [
+            msgspec.structs.replace(each, best_mb_s=0)
+            if each.kind == "separate-pods" and len(placement.nodes) > 1
+            else each
+            for each in shortfalls
+            if each.kind != "network"
+        ]
+    if access.lacks_channel and placement.gang.communicates:
+        shortfalls.insert(0, Shortfall(kind="channel", reason="request"))
+    if shortfalls:
+        return Comparison(quality="worse", shortfalls=tuple(shortfalls))
+    has_unknown_nics = bool(access.nic_resource) or (access.assumes_nics and placement.gang.communicates)
+    is_open = comparison.quality == "worse" or (comparison.quality == "best" and has_unknown_nics)
+    return Comparison(quality="unknown") if is_open else comparison
+
+
+@fleet_caches.cache_per_topology(64)
+def _bandwidth_to_other_pods_by_layout(fleet: topologies.Topology, gpus: int) -> dict[int, int]:
+    """Return the MB/s at which a pod with `gpus` GPUs reaches other pods, for each hardware layout that can hold it."""
+    fabric = fabrics.nvlink_fabric_index_by_node(fleet)
+    in_fabric = set(fleet.shape[fabric >= 0].tolist())
+    return {
+        index: layout.all_reduce_mb_s((1 << layout.gpus) - 1)
+        if index in in_fabric
+        else bandwidths.network_bandwidth_of_gpus(layout, (1 << gpus) - 1)
+        for index, layout in enumerate(fleet.shapes)
+        if layout.gpus >= gpus
+    }
 
 
 def _has_uncertain_links(fleet: topologies.Topology, grant: snapshots.Grant) -> bool:
@@ -217,6 +254,30 @@ class _ShortfallFinder:
             for level in self._levels_below_placement()[:1]
         )
 
+    def compare_with_faster_machines(self) -> Comparison | None:
+        """Rate the placement against machines with faster links between pods, or return None if none can hold the gang."""
+        fleet, grants = self.topology, [grant for grant in self.placement.grants if grant.mask]
+        speeds = _bandwidth_to_other_pods_by_layout(fleet, min(grant.mask.bit_count() for grant in grants))
+        enough = better_devices.FASTER_PERCENT * min(speeds[int(fleet.shape[grant.node])] for grant in grants)
+        models = {
+            fleet.shapes[index].machine.gpus[0].model.name for index, mb_s in speeds.items() if 100 * mb_s >= enough
+        }
+        if (gang := self._gang_restricted_to(models)) is None:
+            return None
+        best = engine.place(node_capacity.empty_cluster_snapshot(fleet), gang, self.score, self.tiers)
+        if not isinstance(best, placements.Placement):
+            return None
+        if not self._is_faster(best):
+            return Comparison(quality="unknown")
+        reason = self._reason_for_missing(
+            gang, lambda free, each: self._is_faster(engine.place(free, each, self.score, self.tiers))
+        )
+        return Comparison(quality="worse", shortfalls=(Shortfall(kind="network", reason=reason),))
+
+    def _is_faster(self, other: placements.Placement | reasons.Rejection) -> bool:
+        mb_s = other.bandwidth_mb_s if isinstance(other, placements.Placement) else 0
+        return 100 * mb_s >= better_devices.FASTER_PERCENT * self.placement.bandwidth_mb_s > 0
+
     def _levels_below_placement(self) -> Sequence[str]:
         """Return the levels between that of the placement and the node, widest first."""
         levels = self.topology.tree.levels
@@ -230,41 +291,44 @@ class _ShortfallFinder:
         """
         if not (finer := self._levels_below_placement()):
             return None
-        placed = self._gang_restricted_to_granted_models()
+        # Other machines need not be better, so only the GPU models that the gang got are compared.
+        grants, nodes = self.placement.grants, self.topology.nodes
+        models = {nodes[each.node].gpus[gpu].model.name for each in grants for gpu in each.gpus[:1]}
+        placed = self._gang_restricted_to(models) or gangs.truncate_to_first_pods(self.gang, len(grants))
         # A gang that fits into one domain also fits into the domains above it, so most gangs need only the first trial.
         empty, best = node_capacity.empty_cluster_snapshot(self.topology), ""
         for level in finer:
             if not self._fits_in_one_domain(empty, placed, level):
                 break
             best = level
-        return (
-            Shortfall(kind="spread", reason=self._reason_for_spanning_domains(placed, best), level=best)
-            if best
-            else None
-        )
+        if not best:
+            return None
+        reason = self._reason_for_missing(placed, lambda free, gang: self._fits_in_one_domain(free, gang, best))
+        return Shortfall(kind="spread", reason=reason, level=best)
 
-    def _gang_restricted_to_granted_models(self) -> gangs.Gang:
-        """Return the placed pods, restricted to the GPU models that they got. Other machines need not be better."""
+    def _gang_restricted_to(self, models: Set[str]) -> gangs.Gang | None:
+        """Return the placed pods, restricted to some GPU models, or None if a role accepts none of them."""
+        if not models:
+            return None
         placed, roles = gangs.truncate_to_first_pods(self.gang, len(self.placement.grants)), []
-        models = {
-            self.topology.nodes[each.node].gpus[gpu].model.name
-            for each in self.placement.grants
-            for gpu in each.gpus[:1]
-        }
         for role in placed.roles:
-            own = tuple(sorted(models.intersection(role.request.gpu_models or models))) if role.request.gpus else ()
+            own = tuple(sorted(set(role.request.gpu_models or models) & models)) if role.request.gpus else ()
+            if role.request.gpus and not (own or role.request.alternatives):
+                return None
             roles.append(replace(role, request=replace(role.request, gpu_models=own)) if own else role)
-        return replace(placed, roles=tuple(roles))
+        return replace(placed, roles=tuple(roles), min_member=0)
 
-    def _reason_for_spanning_domains(self, placed_gang: gangs.Gang, level: str) -> Reason:
-        """Return why the gang was not placed in a single domain of `level`."""
+    def _reason_for_missing(
+        self, placed_gang: gangs.Gang, is_possible: Callable[[snapshots.Snapshot, gangs.Gang], bool]
+    ) -> Reason:
+        """Return why the gang did not get a better place, given a test of whether a snapshot has one."""
         if self.moment is None or self.moment.had_running_pods:
             return "running" if self.moment else "unrecorded"
         free = self._snapshot_without_grants(self.placement.grants)
-        if not self._fits_in_one_domain(free, placed_gang, level):
+        if not is_possible(free, placed_gang):
             return "taken"
-        is_open = not self.moment.reservations or self._fits_in_one_domain(
-            free, gangs.with_excluded_domains(placed_gang, self.moment.reserved_nodes), level
+        is_open = not self.moment.reservations or is_possible(
+            free, gangs.with_excluded_domains(placed_gang, self.moment.reserved_nodes)
         )
         return "outweighed" if is_open else "reserved"
 

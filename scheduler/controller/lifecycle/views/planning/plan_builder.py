@@ -76,7 +76,7 @@ def build_plan(
         decision_id=placement.gang.decision_id,
         domain=placement.domain,
         level=placement.level,
-        bandwidth_mb_s=placement.bandwidth_mb_s,
+        bandwidth_mb_s=gang.access.bandwidth_mb_s(placement),
         terms=placement.terms,
         runners_up=tuple(
             f"{other.domain} ({other.level}): {_format_score_terms(other.terms)}"

@@ -1,0 +1,68 @@
+"""Reads from a gang's pods how they get NICs and IMEX channels, beside the devices that Muster chooses."""
+
+import contextlib
+import re
+from dataclasses import replace
+
+from scheduler.core.model import claims, nodes, plugin_resources
+from scheduler.core.placement import placements
+from scheduler.core.placement.links import link_access
+from scheduler.core.snapshot import topologies
+from scheduler.inputs.claims import claim_drivers, needs, pod_requests
+from scheduler.inputs.cluster import caches
+from scheduler.inputs.objects import device_classes, pods
+from scheduler.inputs.workloads import observed_gangs
+
+NETWORK_ANNOTATIONS = ("k8s.v1.cni.cncf.io/networks", "networking.gke.io/interfaces")
+"""With these, Multus or GKE attaches further interfaces to a pod."""
+
+NIC_RESOURCE = re.compile(r"rdma|roce|sriov|mlnx|mellanox|infiniband|hca|network|(?<![a-z])(efa|ib|v?nics?)(?![a-z])")
+"""Matches the usual names of device plugins' resources for NICs. Any other resource may be a NIC too."""
+
+
+def of_gang(
+    cache: caches.ClusterCache,
+    fleet: topologies.Topology,
+    workload: observed_gangs.ObservedGang,
+    placement: placements.Placement,
+) -> link_access.Access:
+    """Return which links a placed gang can use. One pod stands for its role, and a role without pods sets no limit."""
+    placed = [(role.name, grant) for _, role, grant in placement.members() if grant.mask]
+    examples = {member.role: member.pod for member in workload.members}
+    by_role = {role: _of_pod(cache, examples[role], len(placed) > 1) for role in dict(placed) if role in examples}
+    found = []
+    for role, grant in placed:
+        access = by_role.get(role, link_access.PodAccess(may_have_nics=True, has_channel=True))
+        if _gives_channel(cache, fleet.nodes[grant.node]):
+            access = replace(access, has_channel=True)
+        found.append((grant, access))
+    return link_access.find_limits(fleet, found)
+
+
+def _gives_channel(cache: caches.ClusterCache, node: nodes.NodeTopology) -> bool:
+    """Return whether Muster's driver gives a working IMEX channel to the pods of a node."""
+    if not (node.gpus[0].fabric_id and {nodes.IMEX, nodes.IMEX_CHANNEL}.isdisjoint(node.lacks)):
+        return False
+    machine = cache.live.machine(node.name)
+    return machine is not None and machine.driver == claims.DRIVER
+
+
+def _of_pod(cache: caches.ClusterCache, pod: pods.Pod, has_peers: bool) -> link_access.PodAccess:
+    others = [name for name, count in pod.extended if count and not plugin_resources.is_accelerator_resource(name)]
+    resource = next((name for name in others if name not in pod.claimed and NIC_RESOURCE.search(name.lower())), "")
+    may_have_nics = bool(others) or pod.is_privileged or not pod.annotations.keys().isdisjoint(NETWORK_ANNOTATIONS)
+    has_channel, specs = pod.names_imex_channel, {}
+    with contextlib.suppress(needs.RequestError):  # A claim has been deleted since.
+        specs = pod_requests.asked(pod, cache.store["claims"], cache.store["templates"]) if has_peers else {}
+    for request in (
+        each for spec in specs.values() for whole in spec.requests for each in whole.alternatives or [whole]
+    ):
+        device_class = cache.store["classes"].get(("", request.device_class))
+        classes = {request.device_class: device_class} if device_class else {}
+        if any(claims.COMPUTE_DOMAIN_DRIVER in text for text in device_classes.selectors_of(request, classes)):
+            has_channel = True
+        elif NIC_RESOURCE.search(request.device_class):
+            may_have_nics = True
+        elif "cpu" not in request.device_class:
+            may_have_nics |= not claim_drivers.planned(request, classes, cache.live.catalog())
+    return link_access.PodAccess(resource, may_have_nics, has_channel)
