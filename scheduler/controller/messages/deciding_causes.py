@@ -76,9 +76,11 @@ RULES = {
     "PinnedSpread": CauseRule(alone=True),
     "TooFewDomains": CauseRule(remedy="lower minDomains, or add nodes", alone=True),
     "NeverEnoughDevices": CauseRule(remedy="correct the claims' selectors, or add such devices", alone=True),
+    "DeviceGroupsTooSmall": CauseRule(remedy="request fewer GPUs, or remove that constraint", alone=True),
     # The gang needs nodes that it may not use. Their finders check that.
     "NodesUnschedulable": CauseRule(alone=True),
     "GPUsUnschedulable": CauseRule(alone=True),
+    "NodesLackGPUs": CauseRule(remedy="check there for failed GPUs, or add nodes", alone=True),
     "OwnDomainTooSmall": CauseRule(alone=True),
     "DomainsTooSmall": CauseRule(alone=True),
     "UnusableDomains": CauseRule(alone=True),
@@ -148,6 +150,7 @@ RULES = {
     "ReservedSlices": CauseRule(remedy="wait until that workload uses or releases them"),
     "ShareRoundedUp": CauseRule(remedy=None),
     "FewSuitableGPUs": CauseRule(remedy="wait, or relax its selector"),
+    "TooFewNicsBesideGPUs": CauseRule(remedy=f"{WAIT}, or request fewer NICs", alone=True),
     "TerminatingCounted": CauseRule(),
     "NextPodHasQuota": CauseRule({Reason.QUOTA}, "wait, or add nodes"),
     "ChargedForBlocked": CauseRule({Reason.QUOTA}, remedy=None),
@@ -245,7 +248,8 @@ def is_too_large_only_as_gang(refusal: Rejection, workload: observed_gangs.Obser
 
 def remedy_for_rejection(refusal: Rejection, workload: observed_gangs.ObservedGang | None = None) -> str:
     """Return the advice that tells a user how to get a waiting or rejected gang started."""
-    is_of_one_pod = refusal.reason is Reason.POD_TOO_LARGE and refusal.resource == "pods"
+    is_standalone = workload is not None and workload.gang is not None and workload.gang.size == 1
+    is_of_one_pod = (is_standalone or refusal.reason is Reason.POD_TOO_LARGE) and refusal.resource == "pods"
     return _choose_remedy_template(refusal, workload).format(
         less="less" if is_of_one_pod else LESS_BY_RESOURCE.get(refusal.resource, "less")
     )

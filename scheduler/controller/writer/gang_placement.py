@@ -171,7 +171,7 @@ def status(item: Mapping[str, Any], phase: Phase, reason: str, text: str, offere
         "pods": len(planned),
         **PodCounts(len(planned), max(desired, len(planned))).fields(),
         "bandwidth": f"{mb_s / 1000:.0f}" if mb_s else "",
-        "links": "assumed" if mb_s and plan.get("linksAssumed") else None,
+        "links": "assumed" if plan.get("linksAssumed") else None,
         "policy": plan.get("policy") or None,
         "changedAt": now,
         "offer": offered,

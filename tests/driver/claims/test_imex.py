@@ -58,6 +58,16 @@ async def test_only_a_gang_that_spans_nodes_needs_the_daemon(root: Path, problem
     await owner.close()
 
 
+@pytest.mark.parametrize("gives", [True, False])
+async def test_the_scheduler_is_told_if_the_driver_gives_no_channel(tmp_path: Path, gives: bool) -> None:
+    host.lay_out(tmp_path, TRAY)
+    parts = host.parts(tmp_path, TRAY, host.Claims())
+    owner = claim_owner.ClaimOwner(replace(parts, container=replace(parts.container, gives_imex_channel=lambda: gives)))
+    assert ("imex-channel" in await owner.check_for_missing_programs(TRAY)) != gives
+    assert "imex-channel" not in await owner.check_for_missing_programs(host.machine())
+    await owner.close()
+
+
 @DAEMONS
 def test_the_doctor_asks_the_daemon(root: Path, problem: str) -> None:
     settings = config.Config(node_name="node-a", root=root, host_root=str(root), plugins=root / "plugins")

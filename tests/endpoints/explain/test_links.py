@@ -173,8 +173,9 @@ async def test_a_pod_that_got_its_gpus_from_the_device_plugin_without_muster(tmp
 async def test_separate_pods_cannot_use_nvlink(tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         asker = await start(home)
-        event = await run(home, *vendors.gang("trio", 3, "one"))
-        assert "predicted 48 GB/s" in event and "each pod has 1 GPU; the pods communicate over the network" in event
+        await claim(home, "both", 1, 1)
+        event = await run(home, *vendors.gang("trio", 3, "both"))
+        assert "predicted 48 GB/s" in event and "PCIe switch; the pods communicate over the network" in event
         assert "separate pods cannot use the NVLinks of their node" in event and event.endswith("478 GB/s")
         assert printed(views.pod, await asker.ask("/explain/pods/default/trio-1")).count("[gpu-") == 1
 

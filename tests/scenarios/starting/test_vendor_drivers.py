@@ -84,11 +84,8 @@ async def test_a_gang_starts_whole_in_one_rack_and_the_next_waits_whole(tmp_path
             published = {(driver, entry["name"]) for entry in devices(rows[0]["pool"])}
             assert {(row["driver"], row["device"]) for row in rows} == published
         running, planned = await status(home, "first", "Running"), await event(home, "GangPlanned")
-        if driver == NVIDIA:
-            assert (running["bandwidth"], running["links"]) == ("384", "assumed")
-            assert "384 GB/s for collective operations (assuming the usual links of this GPU model)" in planned
-        else:
-            assert not running.get("bandwidth") and "GB/s" not in planned
+        assert running.get("links") == ("assumed" if driver == NVIDIA else None)
+        assert not running.get("bandwidth") and "GB/s" not in planned  # the pods request no NIC
         await home.stop()
         await home.start(extra_drivers=OTHER)
         await delete(home, "first-0", "first-1")
@@ -103,7 +100,11 @@ async def test_the_links_under_nvidias_driver_are_those_of_the_machine_model(tmp
     async with cluster(tmp_path, fleet=f"{fleet}@{NVIDIA}") as home:
         await home.create(template("gpus", request("gpus", NVIDIA, count=count)))
         await home.start()
-        await home.create(*gang("train", pods, "gpus"))
+        members = gang("train", pods, "gpus")
+        for pod in members:
+            pod["metadata"]["annotations"]["k8s.v1.cni.cncf.io/networks"] = "rail"
+            pod["spec"]["containers"][0]["env"] = [{"name": "NVIDIA_IMEX_CHANNELS", "value": "0"}]
+        await home.create(*members)
         running = await status(home, "train", "Running")
         assert (running["bandwidth"], running["links"]) == (gb_s, "assumed")
 

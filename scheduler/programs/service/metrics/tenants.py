@@ -110,14 +110,19 @@ def _running(placed_gangs: Iterable[gang_allocations.PlacedGang]) -> Iterator[me
     yield gauge(
         "muster_predicted_bandwidth_bytes_per_second",
         "Minimum, median and maximum bus bandwidth predicted for the collectives of placed gangs with two "
-        "or more GPUs. Includes predictions from assumed links.",
+        "or more GPUs. Includes predictions from assumed links, and for pods that lack a NIC or an IMEX channel.",
         ["level", "statistic"],
         ((level, name, of(bandwidths[level]) * 1e6) for level in sorted(bandwidths) for name, of in _STATISTICS),
     )
 
 
 def _links(tracked: Iterable[tracked_gangs.TrackedGang]) -> Iterator[metrics_core.Metric]:
-    placed = [gang.links or comparisons.Comparison(quality="unknown") for gang in tracked if gang.placement is not None]
+    unknown = comparisons.Comparison(quality="unknown")
+    placed = [
+        comparisons.limit_to_access(gang.links or unknown, gang.placement, gang.access)
+        for gang in tracked
+        if gang.placement is not None
+    ]
     qualities = Counter(each.quality for each in placed)
     yield gauge(
         "muster_placement_links",
@@ -129,9 +134,9 @@ def _links(tracked: Iterable[tracked_gangs.TrackedGang]) -> Iterator[metrics_cor
     shortfalls = Counter((each.kind, each.reason) for comparison in placed for each in comparison.shortfalls)
     yield gauge(
         "muster_placement_link_shortfalls",
-        "Gangs whose links are worse than the best, by what is worse (nvlink, sockets, nics, bandwidth, spread, rails or "
-        "separate-pods) and why (taken, reserved, outweighed, running, request or unrecorded). A gang can count more than "
-        "once.",
+        "Gangs whose links are worse than the best, by what is worse (nvlink, sockets, nics, bandwidth, spread, network, "
+        "rails, separate-pods or channel) and why (taken, reserved, outweighed, running, request or unrecorded). A gang "
+        "can count more than once.",
         ["kind", "reason"],
         ((*labels, count) for labels, count in sorted(shortfalls.items())),
     )
