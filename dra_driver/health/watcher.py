@@ -76,6 +76,7 @@ class HealthWatcher:
         self._files, self._threads, self._requests = kept.Files(files.faults, files.times), threads, files.requests
         self._releases = releases.Releases(files.faults.path.with_name(releases.FOLDER))
         self._reader = reader.Reader(probe, self._took, threads)
+        self._faults = files.faults
         self.known: dict[str, model.Health] = files.faults.read()
         self.readings: dict[str, probes.Reading] = {}
         self.before: dict[str, probes.Reading] = {}
@@ -228,6 +229,8 @@ class HealthWatcher:
     async def _poll_often(self) -> None:
         while True:
             await asyncio.sleep(self._poll_s)
+            if self._faults.unread:
+                await self._read_earlier_faults()
             await self.poll()
             await self._clear()
             if self._notified != (self._machine, _faults(self.known)):
@@ -238,6 +241,13 @@ class HealthWatcher:
                         await asyncio.to_thread(self._files.write, dict(self.known))
                 self._notify_stream()  # the times of the stream go on
             await self._answer()
+
+    async def _read_earlier_faults(self) -> None:
+        """Try again to read the faults that were recorded before the start."""
+        async with self._publishing:  # a write in between would remove the file without having its faults
+            earlier = await asyncio.to_thread(self._faults.read_remaining)
+            self.known.update(kept.merged(earlier, self.known))
+            self.xids = _xids(earlier) | self.xids
 
     async def _clear(self) -> None:
         """End the faults that an operator says are over."""

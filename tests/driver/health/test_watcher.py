@@ -139,6 +139,34 @@ async def test_a_lost_gpu_that_comes_back_was_reset(tmp_path: Path) -> None:
     assert await keys(watched) == {}
 
 
+@pytest.mark.parametrize(
+    "restarts", [pytest.param(False, marks=pytest.mark.regression), True], ids=["running", "restarted"]
+)
+async def test_faults_return_when_their_file_can_be_read_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, restarts: bool
+) -> None:
+    def fail(path: Path) -> bytes:
+        raise OSError("Input/output error")
+
+    first = opened(tmp_path, Probe())
+    hit(first, [79])
+    await first.start()
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "read_bytes", fail)
+        watched = opened(tmp_path, Probe())
+        assert watched._take([probes.Event(MACHINE.gpus[5].uuid, "xid", 79)])
+        assert list(await keys(watched)) == ["gpu-5"]
+    if restarts:
+        await opened(tmp_path, Probe()).start()
+    else:
+        work = asyncio.create_task(watched._poll_often())
+        await until(lambda: not list(tmp_path.glob("*.unread")))
+        work.cancel()
+        assert not watched.known[UUID].healthy
+    assert not list(tmp_path.glob("*.unread"))
+    assert sorted(await keys(opened(tmp_path, Probe()))) == ["gpu-2", "gpu-5"]
+
+
 async def test_a_damaged_file_is_set_aside(tmp_path: Path) -> None:
     (tmp_path / "faults.json").write_bytes(b"\xff{")
     assert await keys(opened(tmp_path, Probe())) == {}
