@@ -228,6 +228,8 @@ protectQueue: auto
 # To turn each unit into a share of a GPU, as with the plugin's time slices, add a colon and the size of the share in
 # thousandths.
 #   extendedResources: {nvidia.com/gpu.shared: "shared.muster.dev:250"}
+# With the shared RDMA plugin, any amount means access to all NICs. `:per-gpu` gives such a pod the NICs of its GPUs.
+#   extendedResources: {rdma/ib: "nic.muster.dev:per-gpu"}
 extendedResources: {}
 
 # Whether only Muster may allocate the devices of its driver: `true`, `false` or `auto`. A device taint prevents

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 
 from dra_driver.claims import allocated_claims
 from dra_driver.claims.allocated_claims import ClaimUid
+from scheduler.core.model.claims import NICS_PER_GPU
 from scheduler.core.model.devices import WHOLE_GPU_MILLI
 from scheduler.inputs.objects import sharing_configs
 
@@ -148,6 +149,8 @@ class Device:
         """Return whether the two cannot be held by two claims at a time."""
         if self.admin_access or other.admin_access:
             return False
+        if self.kind is Kind.NIC and NICS_PER_GPU in (self.request, other.request):
+            return False  # The scheduler decides whether such a request shares its NICs.
         if self.gpu_uuid and self.gpu_uuid == other.gpu_uuid:
             if self.partition and other.partition:
                 return self.partition.overlaps(other.partition)

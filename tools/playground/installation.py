@@ -25,8 +25,8 @@ KUBERNETES = os.environ.get("MUSTER_KUBERNETES") or versions.FLOOR
 GATES = ("DRAPartitionableDevices",)
 """MIG partitions need this feature, which is off by default before Kubernetes 1.36."""
 
-EXTENDED_RESOURCES = "nvidia.com/gpu=gpu.muster.dev"
-"""Lets manifests that were written for NVIDIA's device plugin run unchanged."""
+EXTENDED_RESOURCES = "nvidia.com/gpu=gpu.muster.dev,rdma/ib=nic.muster.dev:per-gpu"
+"""Lets manifests that were written for NVIDIA's device plugin and the shared RDMA plugin run unchanged."""
 
 NODES_S = 120
 

@@ -40,7 +40,7 @@ def _why(request: claims.Request, cache: caches.ClusterCache) -> str:
     if not driver:
         return "no driver that Muster supports publishes such devices"
     if driver in vendors.NICS:
-        return f"Muster plans the NICs of {driver} only in one claim with GPUs"
+        return f"Muster plans the NICs of {driver} only for pods with GPUs"
     if driver == nvidia_reader.DRIVER:
         return "Muster does not plan GPUs for virtual machines"
     if driver not in cache.options.drivers:

@@ -1,11 +1,12 @@
 """The `status.allocation` of a claim, as kube-scheduler would have written it (KEP-4381)."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import replace
 from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.core.model import names, quantities
-from scheduler.core.model.claims import Allocation
+from scheduler.core.model.claims import NICS_PER_GPU, Allocation
 from scheduler.inputs.objects import claims
 from scheduler.inputs.workloads import plans
 
@@ -44,12 +45,12 @@ def body(
     LookupError
         A DeviceClass does not exist, so its configs would be lost.
     """
-    chosen = {row.request for row in claim.rows}
+    rows = [replace(row, request=NICS_PER_GPU) if row.is_shared_nic else row for row in claim.rows]
+    chosen = {row.request for row in rows}
     asked = {name: exact for name, exact in _requests(item) if name in chosen}
     config = [*_of_classes(asked, device_class), *_of_claim(item, chosen)]
-    devices: JsonDict = {
-        "results": [{**_result(row, asked.get(row.request, {})), **conditions(row)} for row in claim.rows]
-    }
+    config += [claims.SHARES_NICS] * any(row.is_shared_nic for row in claim.rows)
+    devices: JsonDict = {"results": [{**_result(row, asked.get(row.request, {})), **conditions(row)} for row in rows]}
     if config:
         devices["config"] = config
     selector = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}

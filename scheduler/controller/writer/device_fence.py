@@ -223,7 +223,7 @@ class DeviceFence:
         """
         machine = self.cache.live.machine(row.pool)
         if machine is not None and row.driver == machine.driver:
-            return row.pool in self.cache.live.unowned()
+            return not row.is_shared_nic and row.pool in self.cache.live.unowned()
         return not row.share_id
 
     def _exposed_claims(self, planned: Iterable[plans.PlannedPod]) -> list[plans.PlannedClaim]:

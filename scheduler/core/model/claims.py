@@ -30,6 +30,15 @@ REFUSED, INVALID_CONFIG = "Refused", "InvalidConfig"
 MAX_RESULTS = 32
 """The maximum number of devices in one claim (AllocationResultsMaxSize of resource.k8s.io/v1)."""
 
+NICS_PER_GPU = "muster-nics"
+"""The name of the request for the NICs of a pod's GPUs, in the claim that replaces a resource such as ``rdma/ib``."""
+
+SHARED_NICS = f"{NICS_PER_GPU}.shared"
+"""Stands for that request in an `Allocation` of a NIC that other claims may have too. No real request has this name.
+
+In the API, such results have the request's own name, and an entry in the allocation's configuration marks them.
+"""
+
 
 class ClaimError(ValueError):
     """Raised when an allocation names a device that the node does not have."""
@@ -62,6 +71,11 @@ class Allocation:
     consumed: tuple[tuple[str, int], ...] = ()
     fractions: tuple[tuple[str, Fraction], ...] = ()
     sharing: str | None = field(default=None, compare=False)
+
+    @property
+    def is_shared_nic(self) -> bool:
+        """Whether it gives access to a NIC without taking it from other claims."""
+        return self.request == SHARED_NICS
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,7 +175,7 @@ def devices_from_allocations(machine: nodes.NodeTopology, allocations: Sequence[
             case Partition() as part:
                 partitions.append((part.gpu.index, part.slice_mask))
             case Nic() as nic:
-                nic_mask |= 1 << nic.index
+                nic_mask |= (not row.is_shared_nic) << nic.index
             case Accelerator() as accelerator:
                 accelerators.append(accelerator.index)
     shares = tuple(gpus.values())

@@ -793,7 +793,7 @@ CLAIM_FINALIZER = "resource.kubernetes.io/delete-protection"
 """The finalizer that a claim needs before allocation. kube-controller-manager removes it after the last use."""
 
 CLAIM_TEMPLATE = re.compile(
-    r"muster-(?P<count>[1-9][0-9]{0,2})(?:x(?P<milli>[1-9][0-9]{0,2})m)?-(?P<device_class>[a-z0-9][a-z0-9.-]*)"
+    r"muster-(?P<count>[1-9][0-9]{0,2})(?:x(?P<milli>[1-9][0-9]{0,2})m|(?P<per_gpu>xgpu))?-(?P<device_class>[a-z0-9][a-z0-9.-]*)"
 )
 """The name pattern of ResourceClaimTemplates for extended resources, which the leader creates when a pod needs one."""
 

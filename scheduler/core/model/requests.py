@@ -169,6 +169,10 @@ def normalize_host_port_resource(name: str) -> str:
     return f"{ADDRESSES}port {what.subject}" if what.kind is ResourceKind.HOST_PORT else name
 
 
+SHARED_NIC_USERS = device_class_resource_name("shared NICs", 1 << 20)
+"""The resource of a pod whose only devices are NICs that it shares. It limits nothing, but shows that the pod needs a plan."""
+
+
 def default_node_capacity(resource: str) -> int:
     """Return the default amount of a resource on a node that does not declare it."""
     what = parse_resource_name(resource)
@@ -303,9 +307,11 @@ class PodRequest:
     def resources_with_devices_of(self, granted: tuple[tuple[str, int], ...]) -> tuple[tuple[str, int], ...]:
         """Return the pod's `resources`, and those of the `granted` ones that stand for the devices that it has got.
 
-        A device stays the pod's even if it is no longer a candidate, for example because it has been tainted since.
+        A device stays the pod's even if it is no longer a candidate, for example because it has been tainted since. A pod
+        that has the resources of one of its alternatives keeps them.
         """
-        if granted == self.resources:
+        counted = tuple(each for each in granted if not each[0].startswith(ONE_DEVICE))
+        if granted == self.resources or any(counted == each.resources for each in self.alternatives):
             return granted
         candidates = (each for rules in self.device_rules for asked in rules.requests for each in asked.candidates)
         names = {name for candidate in candidates for name, _ in candidate.takes}

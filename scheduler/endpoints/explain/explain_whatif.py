@@ -39,7 +39,7 @@ from scheduler.endpoints.explain import answer_types, explain_gangs, explain_pol
 from scheduler.inputs.claims import device_assignment, needs
 from scheduler.inputs.cluster import fleet, taken_accelerators
 from scheduler.inputs.node_rules import assigned_domains
-from scheduler.inputs.workloads import operators, plans
+from scheduler.inputs.workloads import operators, plans, roles
 
 SEARCH_S = 2.0
 """The time budget of a what-if, after which no further search for preemption victims starts."""
@@ -487,8 +487,7 @@ def _prioritised(asked: manifest.ManifestGang, priority: int) -> manifest.Manife
 
 
 def _devices(asked: manifest.ManifestGang) -> bool:
-    requests = [role.request for role in gang_of(asked).roles]
-    return any(each.gpus or each.nics or each.accelerators for each in requests)
+    return any(roles.has_devices(role.request) for role in gang_of(asked).roles)
 
 
 def _named(asked: manifest.ManifestGang) -> str:

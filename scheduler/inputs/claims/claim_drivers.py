@@ -1,10 +1,11 @@
 """Decides whether Muster or kube-scheduler allocates a claim, and accounts for the devices of other DRA drivers.
 
-kube-scheduler allocates a claim of another driver (an IMEX channel, a dranet NIC) on the node that the pod is pinned
-to. So Muster uses only nodes that publish such devices, and places no more pods on a node than its devices can serve.
+kube-scheduler allocates a claim of another driver (an IMEX channel, or the NIC of a pod without GPUs) on the node that
+the pod is pinned to. So Muster uses only nodes that publish such devices, and places no more pods on a node than
+its devices can serve.
 
 A claim is allocated once and as a whole. If it requests Muster's devices together with those of other drivers, Muster
-allocates all of them; see `named_devices`.
+allocates all of them; see `named_devices`. `joined_claims` adds the separate claims of a pod with GPUs.
 """
 
 import contextlib
@@ -59,7 +60,7 @@ def _named(drivers: tuple[str, ...], selectors: tuple[str, ...]) -> frozenset[st
 
 
 def split(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> tuple[Specs, Specs]:
-    """Split claims into those that Muster allocates and those that kube-scheduler allocates.
+    """Split claims into those that only Muster can allocate and those that kube-scheduler can.
 
     Raises
     ------

@@ -9,10 +9,19 @@ from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
+from typing import cast
 
 from scheduler.core.model import claims, device_rules, devices, node_constraints, nodes, requests
 from scheduler.core.model.resource_slices import fields
-from scheduler.inputs.claims import constraints, device_catalog, gpu_layouts, needs, request_policies
+from scheduler.inputs.claims import (
+    claim_drivers,
+    constraints,
+    device_catalog,
+    gpu_layouts,
+    needs,
+    nics_per_gpu,
+    request_policies,
+)
 from scheduler.inputs.claims.other_drivers import named_devices
 from scheduler.inputs.claims.selectors import budgets, cel_device
 from scheduler.inputs.objects import node_devices, node_selection
@@ -37,10 +46,14 @@ type Values = tuple[frozenset[Hashable], ...]
 
 @dataclass(frozen=True, slots=True)
 class Slot:
-    """So many devices, each of which serves all of `served`: one request, or the shares or partitions of one GPU."""
+    """So many devices, each of which serves all of `served`: one request, or the shares or partitions of one GPU.
+
+    `pooled` has the equal requests for another driver's devices among which the slot's devices are divided.
+    """
 
     served: tuple[needs.Need, ...]
     count: int
+    pooled: tuple[needs.Need, ...] = ()
 
     @property
     def kind(self) -> str:
@@ -49,11 +62,11 @@ class Slot:
 
 
 def slots_of(wanted: Sequence[needs.Need], layout: gpu_layouts.Layout | None, is_on_one_gpu: bool) -> tuple[Slot, ...]:
-    """Group a pod's requests by the devices that serve them. Cards that are only counted have no slot."""
+    """Group a pod's requests by the devices that serve them. Counted cards and shared NICs have no slot."""
     joined = tuple(need for need in wanted if need.kind == "mig" and is_on_one_gpu)
     slots = [Slot(load, count) for load, count in Counter(layout.loads if layout else ()).items()]
     slots += [Slot(joined, 1)] if joined else []
-    grouped = ("accelerator", "gpu" if layout else "", "mig" if joined else "")
+    grouped = ("accelerator", nics_per_gpu.SHARED, "gpu" if layout else "", "mig" if joined else "")
     return *slots, *(Slot((need,), need.count) for need in wanted if need.kind not in grouped)
 
 
@@ -84,9 +97,27 @@ class Translation:
             products = ", ".join(sorted({product for need in rule.concerned for product, _ in need.cards}))
             problem = f"Muster only counts the {products} cards beside a node's GPUs, and cannot choose among them"
             raise needs.RequestError(rule.where, f"{problem}; select the cards by product instead")
+        self.slots = list(self._pooled())
         if sum(slot.count for slot in self.slots) > MAX_DEVICES:
             problem = f"Muster plans at most {MAX_DEVICES} devices for a pod with such requests; use several pods"
             raise needs.RequestError(self.slots[0].served[0].where, problem)
+
+    def _pooled(self) -> Iterator[Slot]:
+        """Yield the slots, with one for all equal requests for another driver's devices that have no constraint.
+
+        The engine spreads the devices of one slot over the PCIe roots of the pod's GPUs.
+        """
+        pools: dict[Hashable, list[Slot]] = {}
+        for position, slot in enumerate(self.slots):
+            need, key = slot.served[0], cast(Hashable, position)
+            if need.of_other and not (need.takes_all or self._covering(need)):
+                matching = set(self.catalog.match_others(need.wanted.selectors).values())
+                is_shareable = any(device.seen.multiple for own in matching for device in own)
+                key = position if is_shareable else claim_drivers.kind_of(need.of_other)
+            pools.setdefault(key, []).append(slot)
+        for first, *rest in pools.values():
+            pooled = tuple(slot.served[0] for slot in (first, *rest))
+            yield Slot(first.served, sum(need.count for need in pooled), pooled) if rest else first
 
     def for_cluster(self) -> tuple[device_rules.DeviceRules, ...]:
         """Return the rules for all nodes. For each GPU model, those of the most nodes do not list their nodes."""

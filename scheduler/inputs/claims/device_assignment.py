@@ -12,13 +12,14 @@ from scheduler.core.model import claims, device_rules, devices, nodes, quantitie
 from scheduler.core.placement.feasibility import device_search, matchings
 from scheduler.core.snapshot import snapshots
 from scheduler.inputs.claims import (
-    claim_drivers,
     constrained_devices,
     constraints,
     device_catalog,
     device_division,
     gpu_layouts,
+    joined_claims,
     needs,
+    nics_per_gpu,
     pod_requests,
     request_configs,
     request_policies,
@@ -54,6 +55,7 @@ class _Deal:
     nics: list[str]
     owners: device_division.Owners
     accelerators: dict[str, list[str]]
+    containers: Mapping[str, int]
     share_ids: list[str] = field(default_factory=list)
     matched: dict[tuple[str, str], list[str]] = field(default_factory=dict)
     others: dict[tuple[str, str], list[named_devices.NamedDevice]] = field(default_factory=dict)
@@ -93,20 +95,24 @@ class Granted:
     share_ids : sequence of str
         At least `most_shares` UUIDs, for GPUs that allow multiple allocations.
     taken : collection of str
-        The node's counted cards that other pods keep. A grant has only the number of such cards, not their names.
+        The node's counted cards that other pods keep, and its devices with a taint that the pod does not tolerate. A
+        grant has only the number of such cards, and not the NICs that the pod shares.
     leaving : sequence of str
         The counted cards that are still allocated but will be freed, most certain first. They are chosen last.
+    containers : mapping of claim name to int
+        The container that uses each claim.
     """
 
     grant: claims.PodDevices
     share_ids: Sequence[str]
     taken: Collection[str] = ()
     leaving: Sequence[str] = ()
+    containers: Mapping[str, int] = field(default_factory=dict)
 
 
 def most_shares(specs: pod_requests.Specs, grant: claims.PodDevices) -> int:
     """Return how many share ids a pod can need: each request may have a share of each GPU, or of other devices."""
-    beside = sum(claims.MAX_RESULTS for spec in specs.values() if spec.requests[1:])
+    beside = sum(claims.MAX_RESULTS for spec in specs.values() if spec.requests[1:] or len(specs) > 1)
     return len(grant.gpus) * sum(len(spec.requests) for spec in specs.values()) + beside
 
 
@@ -130,7 +136,7 @@ def assign(
     -------
     dict of claim name to allocations
         `device_division` decides which request gets which GPUs, and those of a request follow the grant's rank order.
-        Claims for admin access or for other drivers are omitted, because kube-scheduler allocates them.
+        The claims that kube-scheduler allocates are omitted.
 
     Raises
     ------
@@ -140,7 +146,7 @@ def assign(
     device_set = catalog.device_set(own)
     if device_set is None:
         raise needs.RequestError(f"node {own.topology.name}", "publishes no devices", passing=True)
-    planned, _ = claim_drivers.split(specs, classes, catalog)
+    planned, _ = joined_claims.split(specs, classes, catalog)
     node = _Node(device_set, own, planned, catalog)
     problem: needs.RequestError | None = None
     for wanted in pod_requests.choices(planned, classes, catalog):
@@ -148,7 +154,7 @@ def assign(
             for rule in request_configs.requirements(wanted, catalog):
                 if not rule.matches_value(own.topology.name):
                     raise needs.RequestError(f"node {own.topology.name}", rule.passing, passing=True)
-            owners = device_division.choose_owners(catalog, own.topology, granted.grant, wanted)
+            owners = device_division.choose_owners(catalog, own.topology, granted.grant, wanted, granted.containers)
             return _rows(node, wanted, _dealt(node, granted, wanted, gpu_layouts.of(planned, wanted, catalog), owners))
         except needs.RequestError as error:
             problem = problem or error
@@ -185,7 +191,7 @@ def _rows(node: _Node, wanted: Sequence[needs.Need], deal: _Deal) -> dict[str, t
             rows[need.claim].append(_row_of_other(need, other, name_of_node, deal.share_ids))
             given[need].append((other.seen, node.catalog.others.identities(name_of_node, other)))
         pile = [] if need.of_other else deal.pile(need)
-        for _ in range(0 if need.of_other else need.rows):
+        for _ in range(len(pile) if need.kind == nics_per_gpu.SHARED or need.of_other else need.rows):
             name = deal.take(need, pile, partial(node.suits, need))
             _check_suits(need, node.device_set, node.own, name)
             rows[need.claim].append(_row(need, node.device_set, node.own, name, deal.share_ids))
@@ -249,6 +255,7 @@ def _dealt(
         nics=[nic.device_name for nic in machine.nics if grant.nic_mask >> nic.index & 1],
         owners=owners,
         accelerators=_cards(machine, granted),
+        containers=granted.containers,
         share_ids=list(granted.share_ids),
     )
     rules = constraints.narrowing(node.specs, wanted, node.catalog, node.own)
@@ -266,7 +273,21 @@ def _dealt(
         raise needs.RequestError(where, problem, passing=True)
     if layouts and not ruled:
         deal.gpus, deal.matched = [], _matched(node, gpus, grant.milli, layouts, owners)
+    deal.matched |= {
+        (need.claim, need.request): _shared_nics(node, granted, need)
+        for need in wanted
+        if need.kind == nics_per_gpu.SHARED
+    }
     return deal
+
+
+def _shared_nics(node: _Node, granted: Granted, need: needs.Need) -> list[str]:
+    """Return the NICs that a pod shares with others, or raise `RequestError` if its node has none to share."""
+    matching = node.catalog.match(need.wanted).devices[node.catalog.row_of(node.own)]
+    usable = matching.difference(node.device_set.attached, granted.taken)
+    if not usable:
+        raise needs.RequestError(need.where, f"node {node.own.topology.name} has no usable NIC", passing=True)
+    return nics_per_gpu.choose_shared(node.catalog, node.own.topology, granted.grant, usable)
 
 
 def _match_by_rules(
@@ -286,8 +307,12 @@ def _match_by_rules(
 
     ranks = tuple(map(ranks_for, slots, behind, strict=True))
     chosen = _choose_by_ranks(device_search.prepare(rules), frozenset(granted.items()), ranks)
+    pools: dict[int, dict[named_devices.NamedDevice, tuple[int, ...]]] = {}
     for request, candidate in chosen or ():
         device, served = behind[request][candidate], slots[request].served
+        if not isinstance(device, str) and slots[request].pooled:
+            pools.setdefault(request, {})[device] = rules.requests[request].candidates[candidate].near
+            continue
         if not isinstance(device, str):
             deal.others.setdefault((served[0].claim, served[0].request), []).append(device)
             continue
@@ -299,7 +324,19 @@ def _match_by_rules(
         pile.remove(device)
         for need in served:
             deal.matched.setdefault((need.claim, need.request), []).append(device)
+    for request, near in pools.items():
+        gpus = {need: _gpus_of_container(node, deal, need.claim) for need in slots[request].pooled}
+        deal.others |= device_division.divide_by_distance(near, gpus)
     return chosen is not None
+
+
+def _gpus_of_container(node: _Node, deal: _Deal, claim: str) -> int:
+    """Return the mask of the GPUs that the rules have given to the container which uses a claim."""
+    container = deal.containers.get(claim, 0)
+    names = {
+        name for (own, _), each in deal.matched.items() if deal.containers.get(own, 0) == container for name in each
+    }
+    return sum(1 << gpu.index for gpu in node.own.topology.gpus if gpu.name in names)
 
 
 @lru_cache(maxsize=1024)

@@ -109,8 +109,8 @@ class DeviceSet:
     unpublished : dict of GPU name to model
         The GPUs of which only MIG partitions are published.
     attached : frozenset of str
-        The NICs in `devices` that belong to a network driver. Muster allocates them only in a claim with its own
-        devices.
+        The NICs in `devices` that belong to a network driver. Muster allocates them only to a pod that also has
+        its own devices.
     """
 
     example: str
@@ -210,7 +210,7 @@ class Catalog:
     meanings : dict of DeviceFilter
         The cache of `needs` for translated filters.
     supplies : dict
-        The cache of `claim_drivers.supply`.
+        The cache of `claim_drivers.supply` and of `joined_claims`.
     shares : dict of (DeviceFilter, milli) to tuple of (milli, models, exclusions)
         A cache of the sizes that a share has, each with the GPUs on which it has that size.
     others : NamedDevices
@@ -227,6 +227,8 @@ class Catalog:
         The node selections for which `pod_requests` has dropped an alternative, so that node labels matter.
     plugin_slices : frozenset of str
         The extended resources that count partitions or time slices on some node.
+    per_gpu_classes : frozenset of str
+        The DeviceClasses to which an administrator converts a resource with ``:per-gpu``.
     too_costly : dict
         The cache of `selector_costs.are_too_costly`.
     """
@@ -246,6 +248,7 @@ class Catalog:
     doubles: Mapping[tuple[str, str, str], list[str]] = field(default_factory=dict)
     layouts: Mapping[tuple[str, str, str], shared_counters.Layout] = field(default_factory=dict)
     plugin_slices: frozenset[str] = field(default=frozenset(), kw_only=True)
+    per_gpu_classes: frozenset[str] = field(default=frozenset(), kw_only=True)
     pod_requests: dict[bytes, tuple[requests.PodRequest, ...]] = field(default_factory=dict, init=False)
     device_rules: dict[Key, dict[Hashable, Any]] = field(default_factory=dict, init=False)
     narrowed_by_labels: set[node_constraints.NodeConstraints] = field(default_factory=set, init=False)
@@ -327,6 +330,12 @@ class Catalog:
             match = Match((), frozenset(), problem=error)
         return self._matches.setdefault(wanted, match)
 
+    def by_node(self, match: Match) -> Iterator[tuple[str, DeviceSet, frozenset[str]]]:
+        """Yield the name of each node, with its device set and its matching devices."""
+        for device_set, names, machines in zip(self.device_sets, match.devices, self.machines, strict=True):
+            for node in (machine.topology.name for machine in machines):
+                yield node, device_set, match.own.get(node, names)
+
     def unattached(self, match: Match) -> list[frozenset[str]]:
         """Return the matching devices of each group of identical nodes, without the NICs of network drivers."""
         return [names - device_set.attached for device_set, names in zip(self.device_sets, match.devices, strict=True)]
@@ -375,6 +384,8 @@ def of(
     slices: Iterable[resource_slices.ResourceSlice] = (),
     labels: Mapping[str, Mapping[str, str]] | None = None,
     before: Catalog | None = None,
+    *,
+    per_gpu_classes: frozenset[str] = frozenset(),
 ) -> Catalog:
     """Build the device catalog of the given nodes.
 
@@ -415,6 +426,7 @@ def of(
         machines=tuple(map(tuple, grouped.values())),
         plugged=tuple(sorted(plugged)),
         plugin_slices=frozenset(sliced),
+        per_gpu_classes=per_gpu_classes,
         drivers=drivers,
         foreign=(*_foreign(slices), *_remote(slices, labels or {})),
         nodes=tuple([machine.topology.name for machine in machines]),

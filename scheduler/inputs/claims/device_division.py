@@ -3,55 +3,90 @@
 The placement engine chooses the devices of a pod as one set, but a container sees only those of its own claims.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+import itertools
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from operator import attrgetter
 
 from scheduler.core.model import claims, nodes
 from scheduler.core.placement import localities
 from scheduler.core.snapshot import subsets
 from scheduler.inputs.claims import device_catalog, gpu_layouts, needs
 
-Owners = dict[str, tuple[str, ...]]
-"""For each device that is set aside, its claim, followed by its request if that is decided too."""
+Owners = dict[str, tuple[tuple[str, str], ...]]
+"""For each device that is set aside, the claim and name of the requests that may have it."""
 
 type Size = tuple[int, int]
 """A number of GPUs and a number of NICs."""
 
 
 def choose_owners(
-    catalog: device_catalog.Catalog, machine: nodes.NodeTopology, grant: claims.PodDevices, wanted: Sequence[needs.Need]
+    catalog: device_catalog.Catalog,
+    machine: nodes.NodeTopology,
+    grant: claims.PodDevices,
+    wanted: Sequence[needs.Need],
+    containers: Mapping[str, int],
 ) -> Owners:
-    """Set devices of a grant aside for each claim, and within a claim for each request, whose speed depends on them.
+    """Set devices of a grant aside for each container, within it for each claim, and within that for each request.
 
-    A claim for one GPU gets nothing set aside, because any GPU suits it. Shares and partitions are not divided.
+    One that has a single GPU and no NIC gets nothing set aside, because any GPU suits it. Shares and partitions are not
+    divided. `containers` has the container of each claim.
     """
     wanted = [need for need in wanted if need.kind in ("gpu", "nic")]
     if grant.partitions or gpu_layouts.is_shared(wanted) or sum(need.kind == "gpu" for need in wanted) < 2:
         return {}
     tables, owners = catalog.link_tables(machine), Owners()
 
-    def divide(parts: dict[tuple[str, ...], list[needs.Need]], gpus: int, nics: int) -> None:
-        sizes = {owner: (_count(own, "gpu"), _count(own, "nic")) for owner, own in parts.items()}
+    def divide(
+        several: Sequence[needs.Need], keys: Sequence[Callable[[needs.Need], object]], gpus: int, nics: int
+    ) -> None:
+        groups: dict[object, list[needs.Need]] = {}
+        for need in several:
+            groups.setdefault(keys[0](need), []).append(need)
+        sizes = {owner: (_count(own, "gpu"), _count(own, "nic")) for owner, own in groups.items()}
         choices = _choose_devices(tables, list(sizes.values()), gpus, nics)
-        # Parts of equal size get their devices in the order of the pod's ring.
+        # Groups of equal size get their devices in the order of the pod's ring.
         for choice in sorted(choices, key=lambda each: [not each.gpus >> gpu & 1 for gpu in grant.gpus]):
             owner = next(each for each in sizes if sizes[each] == (choice.gpus.bit_count(), choice.nics.bit_count()))
             del sizes[owner]
-            owners.update((gpu.name, owner) for gpu in machine.gpus if choice.gpus >> gpu.index & 1)
-            owners.update((nic.device_name, owner) for nic in machine.nics if choice.nics >> nic.index & 1)
-            if parts[owner][1:]:
-                divide({(need.claim, need.request): [need] for need in parts[owner]}, choice.gpus, 0)
+            own = tuple((need.claim, need.request) for need in groups[owner])
+            owners.update((gpu.name, own) for gpu in machine.gpus if choice.gpus >> gpu.index & 1)
+            owners.update((nic.device_name, own) for nic in machine.nics if choice.nics >> nic.index & 1)
+            if own[1:]:
+                divide(groups[owner], keys[1:], choice.gpus, choice.nics)
 
-    by_claim: dict[tuple[str, ...], list[needs.Need]] = {}
-    for need in wanted:
-        by_claim.setdefault((need.claim,), []).append(need)
-    divide(by_claim, sum(1 << gpu for gpu in grant.gpus), grant.nic_mask)
+    keys = (lambda need: containers.get(need.claim, 0), attrgetter("claim"), attrgetter("request"))
+    is_one_container = len(set(map(keys[0], wanted))) == 1
+    divide(wanted, keys[is_one_container:], sum(1 << gpu for gpu in grant.gpus), grant.nic_mask)
     return owners
 
 
 def preference_key(owners: Owners, need: needs.Need) -> Callable[[str], int]:
-    """Return a sort key for device names: those of the request first, then of its claim, of nobody, and of others."""
-    ranks = {(need.claim, need.request): 0, (need.claim,): 1, (): 2}
-    return lambda name: ranks.get(owners.get(name, ()), len(ranks))
+    """Return a sort key for device names: the request's own first, then those of its group, of nobody, and of others."""
+
+    def rank(name: str) -> int:
+        own = owners.get(name, ())
+        return int(len(own) > 1) if (need.claim, need.request) in own else 2 + bool(own)
+
+    return rank
+
+
+def divide_by_distance[T](
+    near: Mapping[T, tuple[int, ...]], gpus: Mapping[needs.Need, int]
+) -> dict[tuple[str, str], list[T]]:
+    """Divide another driver's devices among equal requests, given the mask of the GPUs that each request serves.
+
+    `near` has the masks of the GPUs on each device's PCIe root and NUMA node. The nearest pairs are matched first.
+    """
+    left, given = dict(near), {need: list[T]() for need in gpus}
+    unserved = dict(gpus)
+    for level, (need, own) in itertools.product(range(3), given.items()):
+        for device, masks in list(left.items()):
+            beside = masks[level] & unserved[need] if level < len(masks) else -1
+            if beside and len(own) < need.count:
+                unserved[need] &= ~(beside & -beside)
+                own.append(device)
+                del left[device]
+    return {(need.claim, need.request): own for need, own in given.items()}
 
 
 def _count(wanted: Sequence[needs.Need], kind: str) -> int:

@@ -44,8 +44,8 @@ class Need:
     claim, request : str
         The request is named as in allocation results: ``request`` or ``request/alternative``.
     kind : str
-        ``gpu``, ``mig``, ``nic``, ``accelerator`` for cards that are only counted (see `accelerator_cards`), or ``other``
-        for the devices of any other driver.
+        ``gpu``, ``mig``, ``nic``, ``accelerator`` for cards that are only counted (see `accelerator_cards`), ``other``
+        for the devices of any other driver, or `nics_per_gpu.SHARED`.
     models : tuple of str or None
         The sorted matching GPU models, or None for any.
     sort : str
@@ -248,7 +248,7 @@ def _whole_or_counted(
         return options
     matching = {
         node: [device_set.devices[card] for card in cards]
-        for node, device_set, cards in _by_node(catalog.match(wanted), catalog)
+        for node, device_set, cards in catalog.by_node(catalog.match(wanted))
         if cards
     }
     mixed = {node for node, cards in matching.items() if len({card.kind for card in cards}) > 1}
@@ -257,22 +257,13 @@ def _whole_or_counted(
         for need in options
         if any(
             cards and node not in mixed and node not in need.closed
-            for node, _, cards in _by_node(catalog.match(need.wanted), catalog)
+            for node, _, cards in catalog.by_node(catalog.match(need.wanted))
         )
     ):
         return able
     products = " and ".join(sorted({card.sort for card in matching[min(mixed)]}))
     problem = f"allocationMode All matches {products} on node {min(mixed)}, which are of different kinds"
     raise RequestError(place(name, request.name), f"{problem}; write one request for each, and select it by kind")
-
-
-def _by_node(
-    match: device_catalog.Match, catalog: device_catalog.Catalog
-) -> Iterator[tuple[str, device_catalog.DeviceSet, frozenset[str]]]:
-    """Yield the name of each node, with its device set and its matching devices."""
-    for device_set, names, machines in zip(catalog.device_sets, match.devices, catalog.machines, strict=True):
-        for node in (machine.topology.name for machine in machines):
-            yield node, device_set, match.own.get(node, names)
 
 
 def _is_memory_of_shares(wanted: device_catalog.DeviceFilter, catalog: device_catalog.Catalog) -> bool:
@@ -390,7 +381,7 @@ def _by_product(
         Only such excluded nodes have enough matching cards.
     """
     alike: dict[tuple[device_catalog.DeviceSet, frozenset[str]], list[str]] = {}
-    for node, device_set, names in _by_node(match, catalog):
+    for node, device_set, names in catalog.by_node(match):
         alike.setdefault((device_set, names), []).append(node)
     stocks, unsuited, problem = [], dict[str, set[str]](), ""
     for (device_set, names), nodes in alike.items():

@@ -4,7 +4,7 @@ import itertools
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import msgspec
 
@@ -17,7 +17,9 @@ from scheduler.inputs.claims import (
     constraints,
     device_catalog,
     gpu_layouts,
+    joined_claims,
     needs,
+    nics_per_gpu,
     passthrough_requests,
     plugin_requests,
     request_configs,
@@ -55,8 +57,21 @@ class Fleet(Protocol):
     def node(self, name: str) -> nodes.Node | None:
         """Return a node with all its labels."""
 
-    def offered(self, resource: str) -> int:
-        """Return the smallest amount of an extended resource on any GPU node."""
+    def anywhere(self, resource: str) -> bool:
+        """Return whether any node advertises an extended resource."""
+
+
+class _Resources(NamedTuple):
+    """A pod's extended resources, by who provides them.
+
+    These are accelerators of device plugins, DeviceClasses that Muster plans, DeviceClasses for which kube-scheduler
+    makes a claim, and resources that are only counted on a node.
+    """
+
+    of_plugins: Amounts = ()
+    of_classes: tuple[Request, ...] = ()
+    left: tuple[Request, ...] = ()
+    counted: Amounts = ()
 
 
 def asked(pod: pods.Pod, claims: Mapping[Key, Claim], templates: Mapping[Key, Spec]) -> dict[str, Spec]:
@@ -113,12 +128,13 @@ def of(
         may still appear. Otherwise the pod must change.
     """
     catalog = fleet.catalog()
-    of_devices = msgspec.json.encode((tuple(specs.values()), pod.extended, classes))
+    extended = _sort_resources(pod.extended, classes, fleet)
+    of_devices = msgspec.json.encode((tuple(specs.values()), extended, classes))
     of_node = msgspec.json.encode((pod.cpu_milli, pod.memory_mib, pod.nodes, pod.resources, pod.caps))
 
     def for_devices() -> tuple[requests.PodRequest, ...]:
         # The key omits the names of the pod and its claims. They appear only in errors, which are not cached.
-        return _device_requests(f"pod {pod.key}", specs, pod.extended, classes, catalog)
+        return _device_requests(f"pod {pod.key}", specs, extended, classes, catalog)
 
     def for_pod() -> tuple[requests.PodRequest, ...]:
         every = _cached(catalog, of_devices, for_devices)
@@ -179,7 +195,7 @@ def _check_named_nodes(
         has_gpus = not option.gpu_models or any(gpu.model.name in option.gpu_models for gpu in machine.gpus)
         if has_cards and has_gpus and machine.name not in option.nodes.closed:
             return
-    planned, _ = claim_drivers.split(specs, classes, catalog)
+    planned, _ = joined_claims.split(specs, classes, catalog)
     there = device_catalog.of(machines, catalog.drivers)
     try:
         wanted = choices(planned, classes, there)[0]
@@ -204,7 +220,7 @@ def _cached(
 def _device_requests(
     where: str,
     specs: Specs,
-    extended: Amounts,
+    extended: _Resources,
     classes: Mapping[str, device_classes.DeviceClass],
     catalog: device_catalog.Catalog,
 ) -> tuple[requests.PodRequest, ...]:
@@ -213,13 +229,16 @@ def _device_requests(
     The result is the same for all pods of a template.
     """
     selector_costs.check(specs, classes, catalog)
-    planned, left = claim_drivers.split(specs, classes, catalog)
+    planned, left = joined_claims.split(specs, classes, catalog)
     passthrough_requests.check_apart(planned, left, classes, catalog)
+    # Pods whose claims kube-scheduler allocates draw on the same NICs, so a claim that has joined counts against its class.
+    left = {
+        **left,
+        **joined_claims.nic_claims(planned, classes, catalog),
+        **{each.name: Spec((each,)) for each in extended.left},
+    }
     limits = claim_drivers.limits(left, classes, catalog)
-    of_plugins = tuple(
-        each for each in extended if each[1] and plugin_requests.is_left_to_plugin(each[0], classes, catalog)
-    )
-    of_classes, counted = _of_resources(tuple(each for each in extended if each not in of_plugins), classes, catalog)
+    of_classes = [_of_resource(request, classes, catalog) for request in extended.of_classes]
     merged: list[requests.PodRequest] = []
     every = list(itertools.product(choices(planned, classes, catalog), itertools.product(*of_classes)))
     possible = [(choice, more) for choice, more in every if gpu_layouts.are_possible((*choice, *more), catalog)]
@@ -229,15 +248,17 @@ def _device_requests(
             able = request_configs.requirements(wanted, catalog)
             tied = [need.of_other for need in wanted if need.of_other]
             both = claim_drivers.limits_with_tied(left, tied, classes, catalog) if tied else limits
+            only_shares = {need.kind for need in wanted} == {nics_per_gpu.SHARED}
+            resources = (*both.resources, *[(requests.SHARED_NIC_USERS, 1)] * only_shares)
             merged += [
-                replace(option, nodes=replace(option.nodes, selector=(*able, *both.closed)), resources=both.resources)
+                replace(option, nodes=replace(option.nodes, selector=(*able, *both.closed)), resources=resources)
                 for option in _options(where, planned, wanted, catalog)
             ]
         except RequestError:
             if not merged:
                 raise
-    if of_plugins:
-        merged = _with_plugin_devices(where, merged[0], of_plugins, catalog)
+    if extended.of_plugins:
+        merged = _with_plugin_devices(where, merged[0], extended.of_plugins, catalog)
     if any(
         max(option.gpus, option.nics, *(count for _, count in option.accelerators)) > MAX_DEVICES for option in merged
     ):
@@ -248,7 +269,7 @@ def _device_requests(
     return tuple(
         replace(
             option,
-            resources=tuple(sorted((*counted, *option.resources))),
+            resources=tuple(sorted((*extended.counted, *option.resources))),
             caps=((levels.HOSTNAME, limits.most),) if limits.most else (),
             device_tolerations=device_tolerations(planned, others),
             device_rules=tuple(replace(rules, alternatives=ruled) for rules in option.device_rules),
@@ -344,7 +365,7 @@ def choices(
     every = itertools.islice(_combinations(specs, each, catalog), MAX_CHOICES**2)
     possible = (combination for combination in every if gpu_layouts.are_possible(combination, catalog))
     suitable = (constraints.on_suitable_nodes(specs, combination, catalog) for combination in possible)
-    allowed = (combination for combination in suitable if combination is not None)
+    allowed = (own for each in suitable if each is not None for own in nics_per_gpu.sized(each, specs, catalog))
     return tuple(itertools.islice(allowed, MAX_CHOICES)) or (tuple(options[0] for options in each),)
 
 
@@ -393,27 +414,30 @@ def _beside(parts: Sequence[needs.Need]) -> str:
     return devices.PROFILE_SEPARATOR.join(sorted(need.sort for need in parts for _ in range(need.count)))
 
 
-def _of_resources(
-    extended: Amounts, classes: Mapping[str, device_classes.DeviceClass], catalog: device_catalog.Catalog
-) -> tuple[list[list[needs.Need]], list[tuple[str, int]]]:
-    """Split extended resources into device options for those that a DeviceClass backs, and plain amounts for the others.
-
-    Raise `RequestError` if a class's devices cannot be planned.
-    """
-    devices_of: list[list[needs.Need]] = []
-    counted: list[tuple[str, int]] = []
-    for resource, count in extended:
-        own = device_classes.of_resource(classes.values(), resource)
-        if not count:
-            continue
-        if own is not None:
-            request = Request(resource, own.name, count=count)
-            options = needs.exact_choices("", request, classes, catalog)
-            options = options if options[0].is_for_cards else options[:1]
-            devices_of.append([request_configs.applied(need, Spec((request,)), classes, catalog) for need in options])
-        else:
+def _sort_resources(extended: Amounts, classes: needs.Classes, fleet: Fleet) -> _Resources:
+    of_plugins, of_classes, left, counted = [], [], [], []
+    for resource, count in (each for each in extended if each[1]):
+        if plugin_requests.is_left_to_plugin(resource, classes, fleet.catalog()):
+            of_plugins.append((resource, count))
+        elif (own := device_classes.of_resource(classes.values(), resource)) is None:
             counted.append((resource, count))
-    return devices_of, counted
+        elif (
+            claim_drivers.planned(request := Request(resource, own.name, count=count), classes, fleet.catalog())
+            is not False
+        ):
+            of_classes.append(request)
+        elif fleet.anywhere(resource):
+            counted.append((resource, count))
+        else:
+            left.append(request)
+    return _Resources(tuple(of_plugins), tuple(of_classes), tuple(left), tuple(counted))
+
+
+def _of_resource(request: Request, classes: needs.Classes, catalog: device_catalog.Catalog) -> list[needs.Need]:
+    """Return the device options for an extended resource that a DeviceClass backs, or raise `RequestError`."""
+    options = needs.exact_choices("", request, classes, catalog)
+    options = options if options[0].is_for_cards else options[:1]
+    return [request_configs.applied(need, Spec((request,)), classes, catalog) for need in options]
 
 
 def _together(wanted: Sequence[needs.Need]) -> list[needs.Need]:
@@ -461,7 +485,7 @@ def _merged(where: str, wanted: Sequence[needs.Need], is_on_one_gpu: bool = Fals
             remedy += ", or keep them on one GPU by one claim with matchAttribute on parentUUID"
         raise RequestError(where, f"{listed} can't be planned by Muster in one pod: {remedy}")
     kind, profile, milli = next(iter(kinds), ("", "", devices.WHOLE_GPU_MILLI))
-    closed: set[str] = set()
+    closed = {node for need in wanted if need.kind in ("other", nics_per_gpu.SHARED) for node in need.closed}
     for alike in (gpus, [need for need in wanted if need.cards], nics):
         # If the requests select different devices, the pod's rules say which.
         is_exact = not needs.select_different_devices(alike)

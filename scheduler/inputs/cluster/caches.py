@@ -717,9 +717,10 @@ class ClusterCache:
         )
 
     def keeps_resource(self, namespace: str, resource: str) -> bool:
-        """Return whether a namespace is labelled to request this accelerator from device plugins instead of through claims."""
+        """Return whether a namespace is labelled to request this resource from device plugins instead of through claims."""
         labels: Mapping[str, str] = self.store["namespaces"].get(("", namespace)) or {}
-        return labels.get(names.DEVICE_PLUGIN) == "true" and plugin_resources.is_accelerator_resource(resource)
+        is_of_plugin = resource in self.options.claimed or plugin_resources.is_accelerator_resource(resource)
+        return labels.get(names.DEVICE_PLUGIN) == "true" and is_of_plugin
 
     def _claim_class(self, namespace: str, resource: str, node: str) -> str:
         if self.keeps_resource(namespace, resource):

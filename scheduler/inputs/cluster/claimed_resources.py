@@ -3,9 +3,9 @@
 from collections.abc import Mapping
 
 from scheduler.core.model import plugin_resources
-from scheduler.inputs.claims import claim_drivers
+from scheduler.inputs.claims import claim_drivers, joined_claims
 from scheduler.inputs.cluster import fleet
-from scheduler.inputs.objects import claims, device_classes
+from scheduler.inputs.objects import claims, device_classes, extended_claims
 
 type Classes = Mapping[tuple[str, str], device_classes.DeviceClass]
 """DeviceClasses keyed by `("", name)`, as in the informer store."""
@@ -28,16 +28,20 @@ def unlisted_class(resource: str, classes: Classes, live: fleet.Fleet) -> str:
     class exists. Resource names of device plugins must be configured, because the plugin's nodes may be scaled to zero.
     """
 
-    def is_planned(name: str) -> bool | None:
-        named = {name: classes["", name]} if ("", name) in classes else {}
-        return claim_drivers.planned(claims.Request(resource, name), named, live.catalog())
-
-    if name := device_classes.implied(resource):
-        return "" if is_planned(name) is False else name
-    own = device_classes.of_resource(classes.values(), resource)
-    if own is None or plugin_resources.is_accelerator_resource(resource) or not is_planned(own.name):
-        return ""
-    return "" if live.anywhere(resource) else own.name
+    if not (name := device_classes.implied(resource)):
+        own = device_classes.of_resource(classes.values(), resource)
+        if own is None or plugin_resources.is_accelerator_resource(resource) or live.anywhere(resource):
+            return ""
+        name = own.name
+    request, named = claims.Request(resource, name), {name: classes["", name]} if ("", name) in classes else {}
+    is_planned = claim_drivers.planned(request, named, live.catalog())
+    if is_planned is False:
+        return (
+            name + extended_claims.BESIDE_GPUS
+            if joined_claims.is_for_pci_devices(request, named, live.catalog())
+            else ""
+        )
+    return name if is_planned or device_classes.implied(resource) else ""
 
 
 def class_of(resource: str, node: str, classes: Classes, live: fleet.Fleet) -> str:

@@ -47,14 +47,14 @@ class _Use:
 
 
 def conflicts(claims: Iterable[claims.Claim], live: fleet.Fleet) -> list[Conflict]:
-    """Return a sorted list of the devices that are double-allocated. Allocations with admin access do not count.
+    """Return a sorted list of the devices that are double-allocated. Admin access and shared NICs do not count.
 
     An allocation without a share ID is exclusive. Shares must not exceed any capacity of their device, and partitions
     must not overlap each other or the whole GPU. Overlaps are only checked on nodes that are in the fleet.
     """
     by_device: dict[Place, list[_Use]] = {}
     for claim in claims:
-        for row in claim.rows or ():
+        for row in (row for row in claim.rows or () if not row.is_shared_nic):
             by_device.setdefault((row.driver, row.pool, row.device), []).append(_Use(claim.key, row))
     doubtful = ((place, uses) for place, uses in by_device.items() if len(uses) > 1 or uses[0].row.share_id)
     clashes = [clash for place, uses in doubtful for clash in _of_device(place, uses, live)]

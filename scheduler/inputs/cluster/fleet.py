@@ -28,7 +28,7 @@ from scheduler.inputs.cluster.machines import (
     tainted_devices,
     unplanned_slices,
 )
-from scheduler.inputs.objects import device_classes, nodes, resource_slices, taint_rules, volumes
+from scheduler.inputs.objects import device_classes, extended_claims, nodes, resource_slices, taint_rules, volumes
 from scheduler.inputs.objects.node_devices import NodeDevices
 
 
@@ -502,7 +502,10 @@ class Fleet:
                 else None
             )
             others = self._unplanned.current()
-            self._catalog = device_catalog.of(self.machines(), self.options.drivers, others, labels, self._last_catalog)
+            per_gpu = extended_claims.per_gpu_classes(self.options.claimed.values())
+            self._catalog = device_catalog.of(
+                self.machines(), self.options.drivers, others, labels, self._last_catalog, per_gpu_classes=per_gpu
+            )
             self._last_catalog = self._catalog
         return self._catalog
 
@@ -557,11 +560,6 @@ class Fleet:
         )
         if self._published != (kinds, places):
             self.notify(self._published[0] != kinds)
-
-    def offered(self, resource: str) -> int:
-        """Return the minimum allocatable amount of an extended resource across all GPU nodes."""
-        with_gpus = (machine.topology.name for machine in self.machines() if machine.topology.gpus)
-        return min((dict(self._facts.nodes[name].extended).get(resource, 0) for name in with_gpus), default=0)
 
     def anywhere(self, resource: str) -> bool:
         """Return whether any node offers an extended resource."""

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from scheduler.core.model import gangs, requests
-from scheduler.inputs.claims import claim_drivers, selector_costs
+from scheduler.inputs.claims import claim_drivers, joined_claims, selector_costs
 from scheduler.inputs.claims.other_drivers import shared_counters
 from scheduler.inputs.cluster import caches
 from scheduler.inputs.objects import claims, device_classes, pods
@@ -32,7 +32,7 @@ def missing(cache: caches.ClusterCache, counted: Counted) -> dict[str, Counter[s
     """
     by_node = dict[str, Counter[str]]()
     supplies = list(_supplies(cache))
-    is_named = _has_mixed_claims(cache)
+    is_named = _may_allocate_by_name(cache)
     staying = list(_staying(cache)) if supplies or is_named else []
     blocked = list(_blocked(cache, (claim for claim, _ in staying)))
 
@@ -73,7 +73,7 @@ def resources_of_terminating_pods(cache: caches.ClusterCache, counted: Counted) 
     Resources that the decision machine already charges to the pods are omitted.
     """
     by_pod_and_node, supplies = dict[tuple[str, str], Counter[str]](), list(_supplies(cache))
-    is_named, leaving = _has_mixed_claims(cache), []
+    is_named, leaving = _may_allocate_by_name(cache), []
     for claim in cache.claim_index.foreign_claims.values() if supplies or is_named else ():
         users = _users(claim, cache)
         living = [pod.uid for pod in users if not pod.finished]
@@ -91,16 +91,17 @@ def resources_of_terminating_pods(cache: caches.ClusterCache, counted: Counted) 
     return by_pod_and_node
 
 
-def _has_mixed_claims(cache: caches.ClusterCache) -> bool:
-    """Return whether any claim or template requests another driver's devices together with other devices.
+def _may_allocate_by_name(cache: caches.ClusterCache) -> bool:
+    """Return whether Muster may allocate another driver's devices: PCI devices, or any in a claim with its own.
 
     Only then does the decision machine need to know which of these devices are taken, and not just how many.
     """
     catalog, classes = cache.live.catalog(), cache.device_classes()
     for kinds in list(cache.claim_index.device_kinds) if catalog.others.slices else ():
-        if kinds[1:] and not selector_costs.are_too_costly(kinds, classes, catalog):
-            known = (kind for kind in kinds if kind.device_class in classes)
-            if len({catalog.is_for_others(device_classes.selectors_of(kind, classes)) for kind in known}) > 1:
+        if not selector_costs.are_too_costly(kinds, classes, catalog):
+            known = [device_classes.selectors_of(kind, classes) for kind in kinds if kind.device_class in classes]
+            others = [selectors for selectors in known if catalog.is_for_others(selectors)]
+            if 0 < len(others) < len(known) or any(joined_claims.have_pcie_root(each, catalog) for each in others):
                 return True
     return False
 

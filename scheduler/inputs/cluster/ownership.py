@@ -259,18 +259,19 @@ class DraResource(NamedTuple):
 
 
 def find_dra_only_extended_resource(pod: pods.Pod, cache: caches.ClusterCache) -> DraResource | None:
-    """Return an extended resource of the pod that only Muster's DRA devices provide, with its DeviceClass, or None."""
+    """Return an extended resource of the pod that only a claim of Muster's can provide, with its DeviceClass, or None."""
     if not pod.extended:
         return None
     classes = [device_class for _, device_class in sorted(cache.store["classes"].items())]
     for resource, count in pod.extended:
-        own = _configured_class_of_resource(pod, resource, cache) or (
-            None if pod.node else device_classes.of_resource(classes, resource)
-        )
+        configured = _configured_class_of_resource(pod, resource, cache)
+        own = configured or (None if pod.node else device_classes.of_resource(classes, resource))
         if own is None or not count or _is_resource_available_without_muster(pod, resource, cache):
             continue
         request = claims.Request(resource, own.name, count=count)
-        if _is_request_for_muster_devices(request, cache) and (
+        # Only the webhook can give a pod the devices of another driver under a name that their class does not declare.
+        needs_conversion = configured is not None and configured.extended != resource
+        if (needs_conversion or _is_request_for_muster_devices(request, cache)) and (
             has_opted_in_to_muster(pod, cache) or find_nodes_with_matching_devices((request,), cache).only_owned
         ):
             return DraResource(resource, own)

@@ -42,10 +42,11 @@ def accelerators(
 def untolerated(
     cache: caches.ClusterCache, node: str, tolerations: tuple[node_constraints.Toleration, ...]
 ) -> set[str]:
-    """Return the names of a node's counted cards that have a taint which a pod does not tolerate."""
+    """Return the names of a node's counted cards and NICs that have a taint which a pod does not tolerate."""
     machine, pod = cache.live.machine(node), node_constraints.NodeConstraints(tolerations=tolerations)
-    cards = (card.device_name for card in (machine.topology.accelerators if machine else ()))
-    return {name for name in cards if not pod.tolerates(cache.live.device_taints(node, name))}
+    cards, nics = (machine.topology.accelerators, machine.topology.nics) if machine else ((), ())
+    own = (*(card.device_name for card in cards), *(nic.device_name for nic in nics))
+    return {name for name in own if not pod.tolerates(cache.live.device_taints(node, name))}
 
 
 def leaving_claims(cache: caches.ClusterCache, node: str, victims: Container[str]) -> dict[str, list[str]]:

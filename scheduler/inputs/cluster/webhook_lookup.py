@@ -86,7 +86,10 @@ class WebhookLookup:
     def _is_planned(self, resource: str) -> bool:
         if plugin_resources.is_accelerator_resource(resource):
             return True
-        return resource in self.classes or ("/" in resource and bool(self.class_for_unconfigured_resource(resource)))
+        target = (
+            self.classes.get(resource) or ("/" in resource and self.class_for_unconfigured_resource(resource)) or ""
+        )
+        return bool(target) and not target.endswith(extended_claims.BESIDE_GPUS)
 
     def limit_ranges(self, namespace: str) -> Sequence[JsonObject]:
         cache = self.cache()

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from scheduler.core.model import names
 from scheduler.inputs.claims import needs
 from scheduler.inputs.cluster import caches, ownership, subscriptions
+from scheduler.inputs.node_rules import dynamic_resources
 from scheduler.inputs.objects import device_classes, pods, volumes
 
 USE_GATES = f"recreate the pod without that schedulerName, in a namespace with the label {names.MANAGED}=true"
@@ -23,7 +24,9 @@ def _problems(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[str]:
     if not cache.options.binds:
         yield "binding is not enabled; have an administrator set the chart value bindPods=true, or"
     for claim in filter(None, (cache.claim(pod.namespace, ref.claim) for ref in pod.claims)):
-        if claim.rows is None and ownership.requests_muster_devices(claim.spec, cache) is False:
+        is_theirs = claim.rows is None and ownership.requests_muster_devices(claim.spec, cache) is False
+        if is_theirs and claim.name not in dynamic_resources.claims_planned_for(pod, cache):
+            cache.subscribe(pod, subscriptions.DEVICES)
             yield f"only kube-scheduler allocates the devices of ResourceClaim {claim.name};"
     for resource, count in pod.extended:
         of_class = device_classes.of_resource(cache.store["classes"].values(), resource) if count else None

@@ -8,11 +8,19 @@ has a full ``status.reservedFor``.
 import functools
 import itertools
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from scheduler.core.model import causes, gangs, node_constraints, requests
-from scheduler.inputs.claims import claim_drivers, device_catalog, pod_requests, selector_costs
+from scheduler.inputs.claims import (
+    claim_drivers,
+    device_catalog,
+    joined_claims,
+    needs,
+    nics_per_gpu,
+    pod_requests,
+    selector_costs,
+)
 from scheduler.inputs.cluster import caches, fleet, ownership, shared_claims, subscriptions
 from scheduler.inputs.node_rules import framework
 from scheduler.inputs.objects import claims, pods, volumes
@@ -89,12 +97,10 @@ def request_of(
 
     Claims that are counted for another pod are omitted. `filtered` applies the node rules to each pod.
     """
-    specs = pod_requests.asked(pod, cache.store["claims"], cache.store["templates"])
-    if len(specs) > 1:
-        # A claim may be for another driver's devices, which are not published yet.
+    specs = specs_charged_to(pod, cache)
+    if len(pod.claims) > 1 or any(map(nics_per_gpu.is_requested, specs.values())):
+        # A claim may be for another driver's devices, which are not published yet, or depend on the types of node.
         cache.subscribe(pod, subscriptions.DEVICES)
-        for name in (*counted_with_others(pod, cache), *shared_claims.borrowed(pod, cache)):
-            specs.pop(name, None)
     whole = shared_claims.together(filtered(pod), map(filtered, shared_claims.followers(pod, cache)))
     request = pod_requests.of(whole, specs, cache.device_classes(), cache.live)
     options = request, *request.alternatives
@@ -104,6 +110,24 @@ def request_of(
     if (narrowed := cache.live.catalog().narrowed_by_labels) and whole.nodes in narrowed:
         cache.subscribe(pod, _NODE_LABELS)
     return request
+
+
+def specs_charged_to(pod: pods.Pod, cache: caches.ClusterCache) -> dict[str, claims.Spec]:
+    """Return the specs of a pod's claims, without those that are counted for another pod. Raises `RequestError`."""
+    specs = pod_requests.asked(pod, cache.store["claims"], cache.store["templates"])
+    for name in (*counted_with_others(pod, cache), *shared_claims.borrowed(pod, cache)) if len(specs) > 1 else ():
+        specs.pop(name, None)
+    return specs
+
+
+def claims_planned_for(pod: pods.Pod, cache: caches.ClusterCache) -> Collection[str]:
+    """Return the names of the claims that a plan for the pod allocates, or none if its claims cannot be planned."""
+    try:
+        specs = specs_charged_to(pod, cache)
+        selector_costs.check(specs, cache.device_classes(), cache.live.catalog())
+        return joined_claims.split(specs, cache.device_classes(), cache.live.catalog())[0].keys()
+    except needs.RequestError:
+        return ()
 
 
 def counted_with_others(pod: pods.Pod, cache: caches.ClusterCache) -> set[str]:
@@ -336,8 +360,10 @@ def _is_placed(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
 
 
 def _allocated(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[claims.Claim]:
+    """Yield the pod's allocated claims for other drivers, except those that its own plan is allocating."""
     for claim in (cache.claim(pod.namespace, ref.claim) for ref in pod.claims):
-        if claim and claim.rows is not None and not any(cache.options.plans(row) for row in claim.rows):
+        is_theirs = claim and claim.rows is not None and not any(cache.options.plans(row) for row in claim.rows)
+        if claim and is_theirs and cache.plans.receivers.get(claim.uid) != pod.uid:
             yield claim
 
 

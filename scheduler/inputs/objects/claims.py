@@ -7,6 +7,9 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import claims, names, quantities
 from scheduler.inputs.objects import binding_conditions, node_selection, pods, sharing_configs
 
+SHARES_NICS = {"source": "FromClass", "opaque": {"driver": names.NO_DRIVER, "parameters": {"sharesNICs": True}}}
+"""The entry in an allocation's configuration which marks its NICs as shared. A user cannot write one of this source."""
+
 
 @dataclass(frozen=True, slots=True)
 class Request:
@@ -214,13 +217,17 @@ def _sharing(result: JsonObject, allocation: JsonObject) -> str | None:
         return ""  # the driver refuses the claim, which therefore sets nothing
 
 
+def _is_shared_nic(result: JsonObject, allocation: JsonObject) -> bool:
+    return result["request"] == claims.NICS_PER_GPU and SHARES_NICS in (allocation["devices"].get("config") or ())
+
+
 def _row(result: JsonObject, allocation: JsonObject) -> claims.Allocation:
     amounts = sorted((key, quantities.parse(text)) for key, text in (result.get("consumedCapacity") or {}).items())
     return claims.Allocation(
         driver=result["driver"],
         pool=result["pool"],
         device=result["device"],
-        request=result["request"],
+        request=claims.SHARED_NICS if _is_shared_nic(result, allocation) else result["request"],
         share_id=result.get("shareID") or "",
         consumed=tuple((key, int(amount)) for key, amount in amounts),
         fractions=tuple((key, amount % 1) for key, amount in amounts if amount.denominator > 1),

@@ -8,14 +8,14 @@ template that a waiting pod references.
 """
 
 import itertools
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
 import msgspec
 
-from scheduler.core.model import names, quantities
-from scheduler.core.model.claims import MILLI
+from scheduler.core.model import names, plugin_resources, quantities
+from scheduler.core.model.claims import MILLI, NICS_PER_GPU
 
 type Spec = dict[str, Any]
 type Operation = dict[str, Any]
@@ -23,19 +23,32 @@ type Operation = dict[str, Any]
 MOST = 128
 """The maximum device count of one request. A claim has at most 32 requests with 128 devices in total."""
 
+PER_GPU = ":per-gpu"
+"""The suffix of a DeviceClass for which any amount of the resource means the NICs of the pod's GPUs."""
+
+BESIDE_GPUS = ":beside-gpus"
+"""The suffix of another driver's DeviceClass. kube-scheduler can serve it, so only a pod with other claims is converted."""
+
 
 class Unclaimable(ValueError):
     """An extended resource quantity cannot be expressed as a claim."""
 
 
 def class_of(target: str) -> str:
-    """Return the DeviceClass of what a resource is converted to: ``CLASS``, or ``CLASS:MILLI`` for shares of that size."""
+    """Return the DeviceClass of what a resource is converted to: ``CLASS``, ``CLASS:MILLI``, or with a suffix above."""
     return target.partition(":")[0]
+
+
+def per_gpu_classes(targets: Iterable[str]) -> frozenset[str]:
+    """Return the DeviceClasses of those conversions that mean the NICs of a pod's GPUs."""
+    return frozenset(class_of(target) for target in targets if target.endswith(PER_GPU))
 
 
 def template_name(count: int, device_class: str) -> str:
     """Return the name of the template for `count` devices of a class, or for as many shares of ``CLASS:MILLI``."""
-    name, _, milli = device_class.partition(":")
+    if device_class.endswith(PER_GPU):
+        return f"muster-1xgpu-{class_of(device_class)}"
+    name, _, milli = device_class.removesuffix(BESIDE_GPUS).partition(":")
     return f"muster-{count}x{milli}m-{name}" if milli else f"muster-{count}-{name}"
 
 
@@ -47,7 +60,7 @@ def template(name: str) -> dict[str, Any] | None:
     exactly: dict[str, Any] = {"deviceClassName": match["device_class"], "count": int(match["count"])}
     if match["milli"]:
         exactly["capacity"] = {"requests": {MILLI: match["milli"]}}
-    request = {"name": "devices", "exactly": exactly}
+    request = {"name": NICS_PER_GPU if match["per_gpu"] else "devices", "exactly": exactly}
     return {
         "apiVersion": "resource.k8s.io/v1",
         "kind": "ResourceClaimTemplate",
@@ -116,15 +129,19 @@ class _Rewriting:
         claims = container["resources"].setdefault("claims", [])
         had = {claim["name"] for claim in claims}
         for resource, count in wanted.items():
-            if not had.isdisjoint(self._ours(self.classes[resource])):
+            ours = list(self._ours(self.classes[resource]))
+            if not had.isdisjoint(ours):
                 continue
             theirs = claimed.setdefault(resource, [])
+            if self.classes[resource].endswith(PER_GPU):  # All containers of the pod use one such claim.
+                had.add(name := ours[0] if ours else self._add_claim(1, resource))
+                claims.append({"name": name})
+                continue
             lent = _lent([claim for claim in theirs if claim.busy_from > place], count) if before else []
             claims.extend({"name": claim.name} for claim in lent)
             missing = count - sum(claim.count for claim in lent)
             if missing > 0:
-                name, template = self._free_name(), template_name(missing, self.classes[resource])
-                self.spec["resourceClaims"].append({"name": name, "resourceClaimTemplateName": template})
+                name = self._add_claim(missing, resource)
                 claims.append({"name": name})
                 theirs.append(_Claim(name, missing, place if field == "initContainers" and not before else FOR_GOOD))
         yield {"op": "add", "path": f"/spec/{field}/{place}/resources", "value": container["resources"]}
@@ -146,7 +163,7 @@ class _Rewriting:
             milli = quantities.parse_as_milli(amount)
         except ValueError as error:
             raise Unclaimable(f"{where}: {error}") from None
-        if milli % 1000 or not 0 <= milli // 1000 <= MOST:
+        if milli % 1000 or milli < 0 or (milli // 1000 > MOST and not self.classes[resource].endswith(PER_GPU)):
             raise Unclaimable(f"{where} must be a whole number up to {MOST}, got {amount}")
         return milli // 1000
 
@@ -157,11 +174,14 @@ class _Rewriting:
             if match is not None and match[0] == template_name(int(match["count"]), device_class):
                 yield claim["name"]
 
-    def _free_name(self) -> str:
-        """Return an unused claim name of the form `muster-N`."""
+    def _add_claim(self, count: int, resource: str) -> str:
+        """Add a claim for so much of a resource to the pod, and return its name, which has the form `muster-N`."""
         self.spec["resourceClaims"] = self.spec.get("resourceClaims") or []
         taken = {claim["name"] for claim in self.spec["resourceClaims"]}
-        return next(name for number in itertools.count() if (name := f"muster-{number}") not in taken)
+        name = next(name for number in itertools.count() if (name := f"muster-{number}") not in taken)
+        template = template_name(count, self.classes[resource])
+        self.spec["resourceClaims"].append({"name": name, "resourceClaimTemplateName": template})
+        return name
 
 
 def rewritten(
@@ -172,7 +192,7 @@ def rewritten(
     Parameters
     ----------
     classes
-        The DeviceClass of each extended resource to replace, with ``:MILLI`` after it for shares.
+        The DeviceClass of each extended resource to replace, with ``:MILLI``, `PER_GPU` or `BESIDE_GPUS` after it.
     limited
         Resources to set to 0 instead of removing, because a LimitRange covers them.
 
@@ -183,7 +203,22 @@ def rewritten(
     """
     # `deepcopy` would preserve sharing from YAML aliases
     changed: Spec = msgspec.json.decode(msgspec.json.encode(spec))
-    return changed, tuple(_Rewriting(changed, classes, limited).run())
+    return changed, tuple(_Rewriting(changed, _applicable(spec, classes), limited).run())
+
+
+def _applicable(spec: Spec, classes: Mapping[str, str]) -> dict[str, str]:
+    """Leave out the conversions of NICs that Muster would not choose together with the pod's GPUs."""
+    every = (
+        each.get("resources") or {} for field in ("containers", "initContainers") for each in spec.get(field) or ()
+    )
+    amounts = (each for own in every for part in ("limits", "requests") for each in (own.get(part) or {}).items())
+    asked = {resource for resource, amount in amounts if str(amount) != "0"}
+    is_on_plugin = any(plugin_resources.is_accelerator_resource(each) for each in asked.difference(classes))
+    has_claims = spec.get("resourceClaims") or any(
+        not classes[each].endswith(BESIDE_GPUS) for each in asked & classes.keys()
+    )
+    skipped = (PER_GPU, BESIDE_GPUS) if is_on_plugin else () if has_claims else (BESIDE_GPUS,)
+    return {resource: target for resource, target in classes.items() if not target.endswith(skipped)}
 
 
 def _lent(idle: list[_Claim], count: int) -> list[_Claim]:

@@ -103,11 +103,15 @@ class ClaimRef:
         ResourceClaimTemplate, "" where the pod names a claim itself.
     claim : str
         The claim's name; "" until the claim controller has made it from the template.
+    container : int
+        The position of the first container that uses it, counting init containers last. It is 0 in a pod with fewer than
+        three claims, where it decides nothing.
     """
 
     name: str
     template: str = ""
     claim: str = ""
+    container: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -408,7 +412,7 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         priority=spec.get("priority") or 0,
         scheduler=spec.get("schedulerName") or DEFAULT_SCHEDULER,
         group=(spec.get("schedulingGroup") or {}).get("podGroupName") or "",
-        claims=tuple(_claim(claim, made) for claim in spec.get("resourceClaims") or ()),
+        claims=tuple(_claim(claim, made, spec) for claim in spec.get("resourceClaims") or ()),
         cpu_milli=needed.cpu_milli,
         memory_mib=needed.memory_mib,
         extended=needed.extended,
@@ -656,10 +660,17 @@ def controller(metadata: JsonObject) -> Owner:
     return Owner()
 
 
-def _claim(entry: JsonObject, made: Mapping[str, str]) -> ClaimRef:
+def _claim(entry: JsonObject, made: Mapping[str, str], spec: JsonObject) -> ClaimRef:
     name = entry["name"]
     direct = entry.get("resourceClaimName") or ""
-    return ClaimRef(name, entry.get("resourceClaimTemplateName") or "", direct or made.get(name, ""))
+    container = _first_user(name, spec) if len(spec["resourceClaims"]) > 2 else 0
+    return ClaimRef(name, entry.get("resourceClaimTemplateName") or "", direct or made.get(name, ""), container)
+
+
+def _first_user(claim: str, spec: JsonObject) -> int:
+    containers = (*(spec.get("containers") or ()), *(spec.get("initContainers") or ()))
+    uses = ((container.get("resources") or {}).get("claims") or () for container in containers)
+    return next((place for place, own in enumerate(uses) if any(each.get("name") == claim for each in own)), 0)
 
 
 def _planned(metadata: JsonObject, spec: JsonObject) -> bool:

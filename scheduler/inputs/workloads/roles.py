@@ -379,7 +379,9 @@ def _parted(role: Role, count: int) -> tuple[Role, Role]:
 
 def has_devices(request: requests.PodRequest) -> bool:
     """Return whether a pod needs devices, so that Muster places it."""
-    return bool(request.gpus or request.nics or request.accelerators)
+    return bool(request.gpus or request.nics or request.accelerators) or requests.SHARED_NIC_USERS in dict(
+        request.resources
+    )
 
 
 def _uniform(part: gang_specs.RoleSpec, request_of: RequestOf, first: int) -> Iterator[Role]:

@@ -265,13 +265,15 @@ class Config(pydantic.BaseModel):
         ),
     )
     extended_resources: Annotated[
-        str, pydantic.Field(pattern=r"^(\s*[^=,\s]+/[^=,\s]+=[a-z0-9][a-z0-9.-]*(:[1-9][0-9]{0,2})?\s*(,|$))*$")
+        str,
+        pydantic.Field(pattern=r"^(\s*[^=,\s]+/[^=,\s]+=[a-z0-9][a-z0-9.-]*(:[1-9][0-9]{0,2}|:per-gpu)?\s*(,|$))*$"),
     ] = pydantic.Field(
         "",
         description=(
             "Comma-separated RESOURCE=DEVICECLASS pairs, such as nvidia.com/gpu=gpu.muster.dev. In managed "
             "namespaces, requests for these extended resources are converted to claims. With DEVICECLASS:MILLI, such "
-            "as shared.muster.dev:250, each unit becomes a share of 1 to 999 thousandths of a GPU."
+            "as shared.muster.dev:250, each unit becomes a share of 1 to 999 thousandths of a GPU. With "
+            "DEVICECLASS:per-gpu, such as rdma/ib=nic.muster.dev:per-gpu, any amount becomes the NICs of the pod's GPUs."
         ),
     )
     extra_accelerators: Annotated[str, pydantic.Field(pattern=plugin_resources.RESOURCE_LIST_PATTERN)] = pydantic.Field(
@@ -357,7 +359,7 @@ class Config(pydantic.BaseModel):
 
     @property
     def claimed_resources(self) -> dict[str, str]:
-        """Return the device class of each extended resource that becomes a claim, with ``:MILLI`` for a share."""
+        """Return the device class of each extended resource that becomes a claim, with its suffix if it has one."""
         pairs = (pair.partition("=") for pair in self.extended_resources.split(",") if pair.strip())
         return {resource.strip(): device_class.strip() for resource, _, device_class in pairs}
 

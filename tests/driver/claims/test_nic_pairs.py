@@ -14,6 +14,7 @@ import yaml
 from dra_driver.claim_lifecycle import claim_owner
 from dra_driver.claims import nic_pairs
 from scheduler.core.model import distances
+from scheduler.core.model.claims import NICS_PER_GPU
 from tests.driver import host, objects
 from tests.driver.hardware import hosts
 from tests.support import real_servers
@@ -238,3 +239,13 @@ def test_the_commands_of_the_manual_give_each_program_its_format(tmp_path):
         "VLLM_GPU_NIC_PCIE_MAPPING": f"{gpus[0].pci_bus_id}={nics[0].pci_bus_id},{gpus[1].pci_bus_id}={nics[1].pci_bus_id}",
         "VLLM_NIC_SELECTION_VARS": "UCX_NET_DEVICES:1",
     }
+
+
+async def test_only_the_request_for_the_nics_of_a_pods_gpus_can_have_a_nic_that_is_in_use(make_node):
+    node = make_node("hgx-h100")
+    async with node.driver(), node.kubelet() as kubelet:
+        shares = [add_claim(node, number, **{NICS_PER_GPU: "nic-0"}) for number in (1, 3)]
+        await prepare(kubelet, shares[0], add_claim(node, 2, nic="nic-0"))
+        await prepare(kubelet, shares[1])
+        [answer] = (await kubelet.prepare(add_claim(node, 4, nic="nic-0"))).values()
+    assert "nic-0" in answer.error

@@ -195,7 +195,7 @@ async def test_a_tpu_claim_gets_all_chips_of_a_node_or_reports_why_not(tmp_path)
     [
         (AMD, vendor_slices.amd(8, "amdgpu-partition"), "Muster plans no partitions or shares of gpu.amd.com"),
         (OTHER, VENDORS[OTHER][0]("n"), "add the driver to --extra-drivers"),
-        (DRANET, vendor_slices.dranet("n", ROOTS), "only in one claim with GPUs"),
+        (DRANET, vendor_slices.dranet("n", ROOTS), "only for pods with GPUs"),
     ],
     ids=["partitions", "unknown-driver", "nics-alone"],
 )

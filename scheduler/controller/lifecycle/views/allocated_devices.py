@@ -2,10 +2,11 @@
 
 from dataclasses import replace
 
-from scheduler.core.model import requests
+from scheduler.core.model import device_rules, requests
 from scheduler.core.model.resource_slices import vendors
 from scheduler.core.snapshot import snapshots
 from scheduler.inputs.cluster import caches, fleet, foreign_usage, ownership, shared_claims
+from scheduler.inputs.node_rules import dynamic_resources
 from scheduler.inputs.objects import claims, pods
 from scheduler.inputs.workloads import observed_gangs, plans
 
@@ -41,9 +42,8 @@ def grant_of(
         return None  # the shared claim is accounted to the other pod
     if pod.plugin_devices and (of_plugin := _of_plugin(cache, pod, asked, compiled)) is not None:
         return of_plugin
-    own = claims_of(cache, pod)
     plans = cache.live.options.plans
-    rows = [row for claim in own.values() if claim.rows and any(map(plans, claim.rows)) for row in claim.rows]
+    rows = [row for claim in _allocated_for(cache, pod) for row in claim.rows or ()]
     pools = foreign_usage.by_pool(row for row in rows if plans(row) or row.driver in vendors.NICS)
     planned = (cache.claim(pod.namespace, ref.claim) for ref in ownership.claims_muster_may_allocate(pod, cache))
     allocated = all(claim is not None and claim.rows is not None for claim in planned)
@@ -52,13 +52,38 @@ def grant_of(
     if not allocated or row is None or machine is None or not pools:
         return None
     allocated_devices = foreign_usage.devices(machine, pools.get(node, ()))
+    if allocated_devices is None and all(each.is_shared_nic for each in rows):
+        allocated_devices = snapshots.Grant(row)
     if allocated_devices is None:
         return None
     others = {} if all(map(plans, rows)) else cache.live.catalog().others.taken_by(node, rows)
-    resources = tuple(sorted((*asked.resources, *others.items())))
+    beside = sum(row.driver != machine.driver_of(row.device) for row in rows)
+    resources = tuple(sorted((*_alternative_with(beside, asked).resources, *others.items())))
     return replace(
         allocated_devices, node=row, cpu_milli=asked.cpu_milli, memory_mib=asked.memory_mib, resources=resources, pods=1
     )
+
+
+def _alternative_with(count: int, asked: requests.PodRequest) -> requests.PodRequest:
+    """Return the first of a pod's alternatives that has so many devices of other drivers, or else the preferred one."""
+
+    def matches(rules: device_rules.DeviceRules) -> bool:
+        return count == sum(
+            each.count for each in rules.requests if each.kind == device_rules.OTHER and each.candidates
+        )
+
+    return next(
+        (each for each in (asked, *asked.alternatives) if count and any(map(matches, each.device_rules))), asked
+    )
+
+
+def _allocated_for(cache: caches.ClusterCache, pod: pods.Pod) -> list[claims.Claim]:
+    """Return the allocated claims whose devices belong to the pod's grant, also if kube-scheduler has allocated some."""
+    allocated = [claim for claim in claims_of(cache, pod).values() if claim.rows]
+    others = {claim.name for claim in allocated if not any(map(cache.live.options.plans, claim.rows or ()))}
+    if others:
+        others.difference_update(dynamic_resources.claims_planned_for(pod, cache))
+    return [claim for claim in allocated if claim.name not in others]
 
 
 def _of_plugin(
@@ -77,11 +102,11 @@ def standing(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang, 
     """Reconstruct a gang's plan from its already allocated claims."""
     planned = []
     for member in workload.members:
-        own = claims_of(cache, member.pod).values()
+        own, granted = claims_of(cache, member.pod).values(), {claim.uid for claim in _allocated_for(cache, member.pod)}
         had = tuple(
             plans.PlannedClaim(claim.name, claim.uid, claim.rows)
             for claim in own
-            if claim.rows is not None and not _has_only_nics(claim)
+            if claim.rows is not None and (claim.uid in granted or not _has_only_nics(claim))
         )
         node = member.pod.node or next((claim.node for claim in own if claim.node), member.pod.place)
         planned.append(plans.PlannedPod(member.written_rank, member.role, member.pod.name, member.pod.uid, node, had))
@@ -89,7 +114,7 @@ def standing(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang, 
 
 
 def _has_only_nics(claim: claims.Claim) -> bool:
-    """Return whether a claim holds only NICs of a network driver. Such a claim is accounted separately from its pod."""
+    """Return whether a claim holds only NICs of a network driver. Outside a grant, it is accounted on its own."""
     return bool(claim.rows) and all(row.driver in vendors.NICS for row in claim.rows or ())
 
 

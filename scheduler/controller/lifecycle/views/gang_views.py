@@ -394,8 +394,7 @@ def _refused(identity: observed_gangs.Identity, members: list[pods.Pod], problem
 
 
 def _devices(role: gangs.Role) -> bool:
-    asked = role.request
-    return bool(asked.gpus or asked.nics or asked.accelerators)
+    return roles.has_devices(role.request)
 
 
 def _is_hopeless(gang: gangs.Gang, compiled: fleet.Compiled) -> bool:

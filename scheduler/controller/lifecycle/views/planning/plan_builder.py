@@ -8,8 +8,9 @@ from scheduler.controller.lifecycle import tracked_gangs
 from scheduler.controller.lifecycle.views import allocated_devices, gang_views
 from scheduler.core.placement import placements
 from scheduler.core.snapshot import snapshots
-from scheduler.inputs.claims import device_assignment, pod_requests
-from scheduler.inputs.cluster import fleet, shared_claims, taken_accelerators
+from scheduler.inputs.claims import device_assignment, nics_per_gpu, pod_requests
+from scheduler.inputs.cluster import fleet, taken_accelerators
+from scheduler.inputs.node_rules import dynamic_resources
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import plans
 from scheduler.inputs.workloads.groups import batch_pod_groups
@@ -102,18 +103,17 @@ def _assign_devices_to_claims(
         raise Unplannable(f"pod {pod.key}: node {node} has left the cluster")
     if machine.plugin_devices and pod.plugin_devices:
         return ()  # the kubelet chooses
-    own, store = allocated_devices.claims_of(view.cache, pod), view.cache.store
+    own = allocated_devices.claims_of(view.cache, pod)
     try:
-        specs = pod_requests.asked(pod, store["claims"], store["templates"])
-        for name in shared_claims.borrowed(pod, view.cache):
-            del specs[name]
+        specs = dynamic_resources.specs_charged_to(pod, view.cache)
         ids = tuple(str(uuid.uuid4()) for _ in range(device_assignment.most_shares(specs, grant)))
-        if grant.accelerators:
+        if grant.accelerators or any(map(nics_per_gpu.is_requested, specs.values())):
             taken_devices = {
                 *taken_devices,
                 *taken_accelerators.untolerated(view.cache, node, pod_requests.device_tolerations(specs)),
             }
-        granted = device_assignment.Granted(grant, ids, taken_devices, devices_being_freed)
+        containers = {ref.claim: ref.container for ref in pod.claims}
+        granted = device_assignment.Granted(grant, ids, taken_devices, devices_being_freed, containers)
         rows = device_assignment.assign(specs, view.cache.device_classes(), view.cache.live.catalog(), machine, granted)
     except ValueError as error:
         raise Unplannable(f"pod {pod.key} on node {node}: {error}") from error
