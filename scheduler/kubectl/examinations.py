@@ -14,6 +14,7 @@ from scheduler.inputs.workloads import well_known
 from scheduler.kubectl import health_checks, installation_preview, preemption_checks, support_bundles, tables
 from scheduler.kubectl.assess import runs
 from scheduler.programs.installation import (
+    conversion_findings,
     gate_bypass,
     kueue_findings,
     observer_findings,
@@ -56,6 +57,7 @@ async def examined(
             findings += await kueue_findings.examine(api, whole.namespace)
         if all(finding.verdict != "fail" for finding in findings):  # in an outage, a quick answer matters more
             findings += await _of_autoscaler(api) + await release_findings.examine(api)
+            findings += await conversion_findings.examine(api, whole.namespace)
             findings += [] if is_not_installed or observers else await upgrade_findings.examine(api)
             # Where no scheduler is installed yet, the recommended values are assumed.
             preempts = is_not_installed or bool(observers) or await preemption_checks.is_on(api, whole.namespace)

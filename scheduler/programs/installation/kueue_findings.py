@@ -9,7 +9,14 @@ from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import names, plugin_resources
 from scheduler.inputs.objects.kueue import RETRY
-from scheduler.programs.installation import connections, device_protection, findings, kueue_bypass, kueue_releases
+from scheduler.programs.installation import (
+    connections,
+    device_protection,
+    findings,
+    kueue_bypass,
+    kueue_releases,
+    program_options,
+)
 from scheduler.programs.installation.findings import Finding
 from scheduler.programs.installation.kueue_releases import TOPOLOGY_GATE
 
@@ -44,14 +51,12 @@ async def examine(api: client.Client, namespace: str) -> list[Finding]:
             return []
         queues, _ = await api.list(paths.of(version, "clusterqueues"))
         flavors, _ = await api.list(paths.of(version, "resourceflavors"))
-        schedulers = await _pods(api, "muster-scheduler", namespace)
+        claimed = await program_options.conversions(api, namespace)
     except errors.FAILED as error:
         if not (isinstance(error, errors.ApiError) and error.status == 403):
             return []  # Kueue is partly installed, or other checks report the API failure
         remedy = "ask for the permission to list clusterqueues, resourceflavors and pods"
         return [Finding("kueue", "warn", f"its queues were not checked: {error}", remedy)]
-    pairs = (pair.partition("=") for pod in schedulers for pair in _option(pod, "--extended-resources"))
-    claimed = {resource: device_class for resource, _, device_class in pairs}
     found = list(_findings(queues, flavors, claimed, await _configuration(api)))
     try:
         return found + [finding async for finding in _of_check(api, namespace, queues)]
@@ -166,7 +171,7 @@ async def _configuration(api: client.Client) -> Configuration | None:
     The newest pod counts, because the previous release keeps running while the pod of an upgrade fails to start.
     """
     try:
-        pods = await _pods(api, "kueue")
+        pods = await program_options.pods_of(api, "kueue")
         for pod in sorted(pods, key=lambda pod: pod["metadata"]["creationTimestamp"], reverse=True):
             for volume in (volume for volume in pod["spec"].get("volumes") or () if "configMap" in volume):
                 path = paths.of("v1", "configmaps", pod["metadata"]["namespace"], volume["configMap"]["name"])
@@ -178,7 +183,7 @@ async def _configuration(api: client.Client) -> Configuration | None:
 
 
 def _read(document: JsonObject, pod: JsonObject) -> Configuration:
-    on_command_line, in_file = _option(pod, "--feature-gates"), document.get("featureGates")
+    on_command_line, in_file = program_options.option(pod, "--feature-gates"), document.get("featureGates")
     settings = (gate.partition("=") for gate in on_command_line)
     off = {gate.strip() for gate, _, value in settings if value.strip().lower() in ("false", "f", "0")}
     off |= {gate for gate, is_on in (in_file or {}).items() if is_on is False}
@@ -187,15 +192,3 @@ def _read(document: JsonObject, pod: JsonObject) -> Configuration:
     # A service mesh may have put its own container first.
     manager = min(pod["spec"]["containers"], key=lambda container: container["name"] != "manager")
     return Configuration(manager["image"], counted_as, frozenset(off), bool(on_command_line) and in_file is not None)
-
-
-async def _pods(api: client.Client, name: str, namespace: str = "") -> list[JsonObject]:
-    items, _ = await api.list(paths.of("v1", "pods", namespace), labelSelector=f"app.kubernetes.io/name={name}")
-    return list(items)
-
-
-def _option(pod: JsonObject, name: str) -> list[str]:
-    """Return the comma-separated values of an option of a pod's containers."""
-    arguments = (argument for container in pod["spec"]["containers"] for argument in container.get("args") or ())
-    values = (argument.removeprefix(f"{name}=") for argument in arguments if argument.startswith(f"{name}="))
-    return [entry.strip() for value in values for entry in value.split(",") if entry.strip()]
