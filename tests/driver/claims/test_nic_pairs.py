@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 import yaml
 
-from dra_driver.claim_lifecycle import claim_owner
+from dra_driver.claim_lifecycle import claim_owner, claims_api
 from dra_driver.claims import nic_pairs
 from scheduler.core.model import distances
 from scheduler.core.model.claims import NICS_PER_GPU
 from tests.driver import host, objects
 from tests.driver.hardware import hosts
-from tests.support import real_servers
+from tests.support import live, real_servers, vendor_clusters
 
 NAMES = (nic_pairs.NICS, nic_pairs.GPU_NICS, nic_pairs.PCI_PAIRS)
 
@@ -174,6 +174,17 @@ async def test_no_container_starts_without_its_variables_while_its_pod_cannot_be
             assert "too many requests" in (await kubelet.prepare(claim))[claim.uid].error
         await prepare(kubelet, claim)
     assert variables_of(node, (1, "")) == expected(node, [1], [1])
+
+
+async def test_the_addresses_of_other_drivers_nics_come_from_the_slices_of_the_node(tmp_path):
+    server = real_servers.SERVERS["dell-xe9680"]
+    published = {"dra.net": server.dranet_devices(), real_servers.SRIOV: server.sriov_devices(1)}
+    async with live.cluster(tmp_path, "") as home:
+        for name in "ab":
+            await vendor_clusters.add_node(home, name, published)
+        found = await claims_api.ApiClaims(home.api).pci_addresses("a")
+    assert found.keys() == {(driver, "a", each["name"]) for driver, devices in published.items() for each in devices}
+    assert all(name.endswith(re.sub("[:.]", "-", address)) and address for (_, _, name), address in found.items())
 
 
 @pytest.mark.parametrize("name", real_servers.SERVERS)
