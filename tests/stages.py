@@ -46,10 +46,13 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
     parser.addoption("--stage", choices=STAGES, help="run the tests of this stage")
     parser.addoption(
+        "--half", choices=("computing", "rest"), help="import only the files in `COMPUTING`, or the others"
+    )
+    parser.addoption(
         "--stage-files",
         type=Path,
         metavar="FOLDER",
-        help="with --collect-only, list the files of each stage there; with --stage, import only the listed files",
+        help="with --collect-only, add the files of each stage to its list there; with --stage, import only the listed files",
     )
 
 
@@ -67,6 +70,7 @@ def stage_of(item: pytest.Item) -> str:
     return next(filter(item.get_closest_marker, ("installation", "testbed", "computing")), "waiting")
 
 
+@functools.cache
 def _only_computes(path: Path) -> bool:
     name = path.relative_to(TESTS).as_posix() if path.is_relative_to(TESTS) else ""
     return name.startswith(COMPUTING) and name not in REAL_TIME
@@ -76,6 +80,8 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     """Skip the import of modules that have no test to run."""
     if collection_path.suffix != ".py":
         return None
+    if (half := config.getoption("--half")) and _only_computes(collection_path) != (half == "computing"):
+        return True
     stage, folder = config.getoption("--stage"), config.getoption("--stage-files")
     if stage and folder:
         return collection_path not in _listed(folder / f"{stage}.files") or None
@@ -92,7 +98,8 @@ def pytest_collection_finish(session: pytest.Session) -> None:
         files = {(stage_of(item), item.path) for item in session.items}
         files |= {("parts", item.path) for item in session.items if any(map(item.get_closest_marker, ON_REAL_PARTS))}
         for name in (*STAGES, "parts"):
-            (folder / f"{name}.files").write_text("".join(f"{path}\n" for each, path in sorted(files) if each == name))
+            with (folder / f"{name}.files").open("ab", buffering=0) as listed:  # in one piece, beside the other half
+                listed.write("".join(f"{path}\n" for each, path in sorted(files) if each == name).encode())
 
 
 @pytest.hookimpl(tryfirst=True)  # before marks select tests, and groups distribute them

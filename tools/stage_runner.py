@@ -109,7 +109,10 @@ def define(
         # What only computes takes the processor time that the other stages leave while they wait.
         "types": Stage(["nice", *MAKE, "types"]),
         "kernels": Stage([*MAKE, "kernels"]),
-        "collection": Stage([*staged, "--collect-only", "-q"], may_be_empty=True),
+        # Every test waits for the collection, so it uses two cores.
+        "collection": Stage((), ["collection-1", "collection-2"]),
+        "collection-1": Stage([*staged, "--collect-only", "-q", "--half=computing"], may_be_empty=True),
+        "collection-2": Stage([*staged, "--collect-only", "-q", "--half=rest"], may_be_empty=True),
         "parts": Stage(parts, ["collection"], listed=True, shown=True),
         "computing": Stage(
             ["nice", *tests("computing", "-n 2 --dist worksteal --timeout 1800")], prepared, listed=True, shown=True
