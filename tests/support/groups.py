@@ -107,7 +107,7 @@ def run(
     async def installed(cluster: mock_clusters.MockCluster) -> None:
         for kind in ("PodGroup", "CompositePodGroup"):
             await custom_resources.install(cluster.home, custom_resources.NATIVE, kind)
-        await cluster.restart()
+        await asyncio.sleep(1)
         await play(cluster)
 
     scenarios.run(folder, monkeypatch, installed, f"hgx-h100={nodes}")

@@ -161,13 +161,21 @@ class Cluster:
 
     async def kubelet(self) -> None:
         """End pods that are being deleted, as their kubelets would, until cancelled; one that is given long needs it all."""
+        news = self.server.store.listen("pods")
         while True:
-            for item in list(self.server.store.of("pods").values()):  # a request for each look is too much work
-                metadata = item["metadata"]
-                if "deletionTimestamp" in metadata and metadata.get("deletionGracePeriodSeconds", 0) < LONG_S:
-                    with contextlib.suppress(errors.ApiError):
-                        path = paths.of("v1", "pods", metadata["namespace"], metadata["name"])
-                        await self.api.delete(path, uid=metadata["uid"], grace_s=0)
+            news.clear()
+            pods = (item["metadata"] for item in self.server.store.of("pods").values())
+            ending = [
+                each
+                for each in pods
+                if "deletionTimestamp" in each and each.get("deletionGracePeriodSeconds", 0) < LONG_S
+            ]
+            for metadata in ending:
+                with contextlib.suppress(errors.ApiError):
+                    path = paths.of("v1", "pods", metadata["namespace"], metadata["name"])
+                    await self.api.delete(path, uid=metadata["uid"], grace_s=0)
+            if not ending:
+                await news.wait()
             await asyncio.sleep(0.05)
 
     async def create(self, *items: dict[str, Any], space: str = "default") -> None:

@@ -15,10 +15,11 @@ from scheduler.common.apiserver import served_versions, timestamps, watch
 from scheduler.controller.documents import files
 from scheduler.core.model import names
 from scheduler.programs.service import app, config
+from scheduler.programs.service.metrics import requests
 from scheduler.programs.service.replica import forecast_workers, forecasts, saved_state
 from tests.support import live
 from tests.testbed import embedded
-from tests.testbed.embedded import failure, watches
+from tests.testbed.embedded import failure, server, watches
 from tests.testbed.embedded.requests.paths import Target
 
 type Item = dict[str, Any]
@@ -27,6 +28,7 @@ CLAIMS = "resourceclaims.resource.k8s.io"
 TEMPLATES = "resourceclaimtemplates.resource.k8s.io"
 GROUPS = "podgroups.scheduling.k8s.io"
 RECORDS = "gangplacements.muster.dev"
+DEFINITIONS = "customresourcedefinitions.apiextensions.k8s.io"
 GPU = "nvidia.com/gpu"
 SLOW = "test/slow"
 UNREACHABLE = {"key": "node.kubernetes.io/unreachable", "effect": "NoExecute"}
@@ -472,7 +474,8 @@ class MockCluster:
 
 
 def quiet_scheduler(monkeypatch: Any, looks_ahead: bool = False) -> None:
-    """Have the scheduler do nothing that takes real time and tells nothing here: it has no web server.
+    """Have the scheduler do nothing that takes real time and tells nothing here: it has no web server, and counts
+    no requests.
 
     Forecasts are made only if it `looks_ahead`, and then by itself, not by a process of their own.
     """
@@ -483,13 +486,25 @@ def quiet_scheduler(monkeypatch: Any, looks_ahead: bool = False) -> None:
     async def ask(_: Any, machine: Any, past: Any) -> Any:
         return forecast_workers.looked(machine, past)
 
+    async def discover(self: served_versions.ServedVersions) -> None:
+        """Know the served versions at once and without polling. Probes for absent kinds would be half of a start's requests."""
+        running = server.RUNNING[asyncio.get_running_loop(), self.api.server]
+        news = running.store.listen(DEFINITIONS)
+        while True:
+            news.clear()
+            self._versions = frozenset(kind.api_version for kind in running.objects.served.values())
+            self._installed.set()
+            self._installed.clear()
+            await news.wait()
+
     monkeypatch.setattr(app.Scheduler, "webs", lambda self: [])
+    monkeypatch.setattr(requests.Requests, "observe", lambda *_: None)
     if looks_ahead:
         monkeypatch.setattr(forecast_workers.Worker, "ask", ask)
     else:
         monkeypatch.setattr(forecasts.Forecasts, "run", sleep)
-    monkeypatch.setattr(served_versions.ServedVersions, "run", sleep)
-    monkeypatch.setattr(served_versions.ServedVersions, "wait", sleep)
+    monkeypatch.setattr(served_versions.ServedVersions, "run", discover)
+    monkeypatch.setattr(served_versions.ServedVersions, "wait", lambda self, _: self._installed.wait())
     monkeypatch.setattr(live.Cluster, "kubelet", sleep)
     # Bookmarks and renewals of idle watches would take most of the processor time of a simulated hour.
     monkeypatch.setattr(watches, "BOOKMARK_S", DAY_S)

@@ -1,5 +1,6 @@
 """The PodGroups of Volcano, KAI and coscheduling, and their pods."""
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -59,7 +60,7 @@ def said(cluster: mock_clusters.MockCluster) -> str:
 
 async def serve(cluster: mock_clusters.MockCluster, kind: str) -> None:
     await custom_resources.install(cluster.home, operators.registry().kinds[kind].api_version, "PodGroup")
-    await cluster.restart()
+    await asyncio.sleep(1)
 
 
 def tier(name: str) -> JsonDict:

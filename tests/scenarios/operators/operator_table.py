@@ -152,7 +152,7 @@ class Workload:
         if missing := [each for each in self.operator.resources if each.storage not in served]:
             for each in missing:
                 await custom_resources.install(self.cluster.home, each.api_version, each.kind)
-            await self.cluster.restart()
+            await asyncio.sleep(1)
         references = [self._create(each) for each in self.operator.resources]
         self._owner = references[0] if self.operator.owns_pods else self._create(Resource("v1", "ConfigMap"))
         if self.operator.companion:

@@ -84,7 +84,7 @@ def cluster(tmp_path, monkeypatch):
         settings = {"extended_resources": "nvidia.com/gpu=gpu.muster.dev"}
         async with episodes.running_cluster(tmp_path, f"hgx-h100={nodes}", settings) as mock_cluster:
             await custom_resources.install(mock_cluster.home, item["apiVersion"], item["kind"])
-            await mock_cluster.restart()
+            await asyncio.sleep(1)
             owner = Owner(mock_cluster, item)
             owner.create()
             yield owner

@@ -140,7 +140,7 @@ async def test_a_group_that_never_fits_keeps_nothing(
 ) -> None:
     mock_clusters.quiet_scheduler(monkeypatch)
     fleet = "hgx-h100=3" if small == "fleet" else "hgx-h100=4"
-    async with episodes.running_cluster(tmp_path, fleet, {"groups": True, "quotas": small == "quota"}) as cluster:
+    async with episodes.running_cluster(tmp_path, fleet, {"groups": True, "tenants": small == "quota"}) as cluster:
         for name in ("g1", "g2"):
             cluster.submit(mock_clusters.Gang(name, "bare", 2, 8, tenant="a", group="g", together=4))
         await asyncio.sleep(20)
