@@ -48,9 +48,11 @@ EXEMPT = {
 }
 
 
-def sources() -> Iterator[tuple[Path, ast.Module]]:
+def sources(hint: str) -> Iterator[tuple[Path, ast.Module]]:
+    """Yield the modules whose text matches a pattern. Parsing all would take seconds."""
     for path in sorted(SCHEDULER.rglob("*.py")):
-        yield path, ast.parse(path.read_bytes())
+        if re.search(hint, text := path.read_text(encoding="utf-8")):
+            yield path, ast.parse(text)
 
 
 def operator_of(path: Path) -> str:
@@ -79,7 +81,7 @@ def words(tree: ast.Module) -> Iterator[str]:
 def test_only_the_registry_loads_operators() -> None:
     found = {
         f"{path.relative_to(SCHEDULER)} imports {name}"
-        for path, tree in sources()
+        for path, tree in sources(re.escape(PACKAGE))
         for name in imported_operators(tree) - {operator_of(path), *BUILDS_ON.get(operator_of(path), ())}
     }
     assert not found
@@ -92,7 +94,7 @@ def test_no_kind_or_key_of_an_operator_is_named_outside_the_operators() -> None:
     )
     found = {
         (str(path.relative_to(SCHEDULER)), word)
-        for path, tree in sources()
+        for path, tree in sources(f"{PROJECTS.pattern}|[\"']({'|'.join(map(re.escape, kinds))})[\"']")
         if not operator_of(path)
         for word in words(tree)
         if word in kinds or PROJECTS.search(word)

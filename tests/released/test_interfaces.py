@@ -1,7 +1,6 @@
 """The commands, routes, metrics, annotations, reasons, custom resources and chart values of the last release still work."""
 
 import ast
-import functools
 import json
 import re
 from collections import defaultdict
@@ -78,16 +77,20 @@ def test_annotations_labels_and_event_reasons_are_called_as_they_were() -> None:
     assert [reason for reason in was["reasons"] if reason not in reasons] == []
 
 
-@functools.cache
-def literals(package: str) -> set[object]:
-    """Return the literals in the source of a package."""
-    trees = (ast.parse(path.read_bytes()) for path in (DEPLOY.parent / package).rglob("*.py"))
-    return {node.value for tree in trees for node in ast.walk(tree) if isinstance(node, ast.Constant)}
+def literals(package: str, wanted: list[str]) -> set[object]:
+    """Return the literals of those modules of a package that mention a wanted word. Parsing all would take seconds."""
+    missing, found = set(wanted), set()
+    for path in (DEPLOY.parent / package).rglob("*.py"):
+        text = path.read_text(encoding="utf-8")
+        if any(f'"{word}"' in text for word in missing):
+            found |= {node.value for node in ast.walk(ast.parse(text)) if isinstance(node, ast.Constant)}
+            missing -= found
+    return found
 
 
 def test_the_programs_have_their_reason_codes() -> None:
     for package, codes in stored.load("reasons.json", stored.LATEST).items():
-        assert codes and [code for code in codes if code not in literals(package)] == []
+        assert codes and set(codes) - literals(package, codes) == set()
 
 
 async def test_the_routes_of_the_scheduler_answer(tmp_path: Path) -> None:

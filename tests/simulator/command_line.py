@@ -1,8 +1,17 @@
 """Runs `muster-sim` in the test's process."""
 
+import pytest
 from click.testing import CliRunner
 
 from simulator import cli
+from simulator.report import plots
+
+
+@pytest.fixture
+def without_plots(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Leave the plots out of reports. They take most of the time of a small replay."""
+    for name in ("over_time", "distribution", "bars"):
+        monkeypatch.setattr(plots, name, lambda *_: "<svg></svg>")
 
 
 def call(*arguments: object) -> tuple[int, str, str]:
