@@ -232,7 +232,9 @@ FOUND_WITH = {"queue": "skip", "preempt": "never", "patience_s": 0.0, "least_ban
 """The known episodes are the fewest steps that showed their fault under these settings."""
 
 
-@pytest.mark.parametrize("settings", [{}, FOUND_WITH], ids=["installed", "as-found"])
+@pytest.mark.parametrize(
+    "settings", [pytest.param({}, marks=pytest.mark.long), FOUND_WITH], ids=["installed", "as-found"]
+)
 @pytest.mark.parametrize("episode", KNOWN.values(), ids=KNOWN)
 def test_what_was_wrong_once_is_well(episode: episodes.Episode, settings: dict) -> None:
     assert not episodes.violations(dataclasses.replace(episode, settings=settings | episode.settings))

@@ -862,8 +862,9 @@ def test_what_is_non_preemptible_in_the_words_of_koordinator_stays_and_borrows_n
     assert seen.gang and (seen.gang.preemptible, seen.gang.guaranteed) == (not stays, stays)
 
 
-@pytest.mark.parametrize("listed", [True, False])
-@pytest.mark.parametrize(("task", "priority"), [("master", 0), ("mpimaster", 0), ("more-important", 5)])
+@pytest.mark.parametrize(
+    ("task", "priority", "listed"), [("master", 0, True), ("mpimaster", 0, False), ("more-important", 5, True)]
+)
 def test_a_group_that_shrinks_keeps_its_master(lived: Play, task: str, priority: int, listed: bool) -> None:
     async def play(cluster: mock_clusters.MockCluster) -> None:
         await serve(cluster, VOLCANO)

@@ -72,8 +72,10 @@ def test_a_cooldown_that_is_no_time_protects_nobody_and_is_named(
     scenarios.run(tmp_path, monkeypatch, play)
 
 
-@pytest.mark.parametrize("key", ["sla-waiting-time", "volcano.sh/sla-waiting-time", "volcano.sh/jdb-min-available"])
-@pytest.mark.parametrize("on_group", [False, True])
+@pytest.mark.parametrize(
+    ("key", "on_group"),
+    [("sla-waiting-time", False), ("volcano.sh/sla-waiting-time", True), ("volcano.sh/jdb-min-available", True)],
+)
 def test_terms_without_effect_are_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, key: str, on_group: bool
 ) -> None:

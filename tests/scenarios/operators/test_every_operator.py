@@ -13,6 +13,11 @@ from tests.support.groups import job, running
 
 __all__ = ["both_ways"]  # fixtures
 
+ONE_OF_EACH_SHAPE = ("job", "raycluster", "kubernetes-composite")
+"""An owner of the pods, a gang with a companion, and a tree of PodGroups. Binding depends on no more than that."""
+CASES = [*(("gated", name) for name in OPERATORS), *(("named", name) for name in ONE_OF_EACH_SHAPE)]
+every_operator = pytest.mark.parametrize(("both_ways", "workload"), CASES, indirect=True)
+
 
 @pytest.fixture
 async def mock_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[mock_clusters.MockCluster]:
@@ -45,6 +50,7 @@ async def test_a_gang_starts_whole_or_not_at_all(mock_cluster: mock_clusters.Moc
     assert len(workload.nodes()) == SIZE
 
 
+@every_operator
 async def test_the_replacement_of_a_lost_pod_gets_its_devices(
     mock_cluster: mock_clusters.MockCluster, workload: Workload
 ) -> None:
@@ -57,6 +63,7 @@ async def test_the_replacement_of_a_lost_pod_gets_its_devices(
     assert (len(before), workload.nodes(), running(mock_cluster, "next")) == (SIZE, before, 0)
 
 
+@every_operator
 async def test_a_replacement_does_not_wait_for_a_pod_that_hangs(
     mock_cluster: mock_clusters.MockCluster, workload: Workload, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -71,6 +78,7 @@ async def test_a_replacement_does_not_wait_for_a_pod_that_hangs(
     assert len(workload.nodes()) == SIZE
 
 
+@every_operator
 async def test_a_gang_is_evicted_whole(mock_cluster: mock_clusters.MockCluster, workload: Workload) -> None:
     await workload.create_pods(0, 1)
     assert len(workload.nodes()) == SIZE
@@ -80,6 +88,7 @@ async def test_a_gang_is_evicted_whole(mock_cluster: mock_clusters.MockCluster, 
     assert evictions(mock_cluster)
 
 
+@every_operator
 async def test_a_deleted_gang_is_not_evicted_while_it_terminates(
     mock_cluster: mock_clusters.MockCluster, workload: Workload, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -92,6 +101,7 @@ async def test_a_deleted_gang_is_not_evicted_while_it_terminates(
     assert (running(mock_cluster, "urgent"), evictions(mock_cluster)) == (SIZE, [])
 
 
+@every_operator
 async def test_a_gang_waits_and_runs_through_restarts_of_the_scheduler(
     mock_cluster: mock_clusters.MockCluster, workload: Workload
 ) -> None:
@@ -109,7 +119,11 @@ async def test_a_gang_waits_and_runs_through_restarts_of_the_scheduler(
     assert (len(before), workload.nodes(), running(mock_cluster, "next")) == (SIZE, before, 0)
 
 
-@pytest.mark.parametrize("is_corrected", [False, True])
+@pytest.mark.parametrize(
+    ("both_ways", "workload", "is_corrected"),
+    [*((*case, False) for case in CASES), *(("gated", name, True) for name in (*ONE_OF_EACH_SHAPE, "leaderworkerset"))],
+    indirect=["both_ways", "workload"],
+)
 async def test_a_new_leader_manages_a_running_gang_with_a_mistyped_annotation(
     mock_cluster: mock_clusters.MockCluster, workload: Workload, is_corrected: bool
 ) -> None:

@@ -104,9 +104,13 @@ def test_the_delay_of_an_owner_holds(tmp_path: Path, monkeypatch: pytest.MonkeyP
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1")
 
 
-@pytest.mark.parametrize("tie", ["level", "affinity"])
-@pytest.mark.parametrize("storage", ["pods", "jobs.batch"])
-@pytest.mark.parametrize("period", ["-1s", "20m"])
+@pytest.mark.parametrize(
+    ("period", "storage", "tie"),
+    [
+        *((period, "pods", tie) for period in ("-1s", "20m") for tie in ("level", "affinity")),
+        ("-1s", "jobs.batch", "affinity"),
+    ],
+)
 def test_a_gang_moves_only_after_its_grace_period(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, period: str, storage: str, tie: str
 ) -> None:

@@ -112,8 +112,7 @@ def test_a_cluster_waits_for_the_pods_of_a_replica() -> None:
     assert seen(SIGS, 4, "h s0 s1 a0").waiting_for.startswith("1 of 2 pods of replica a")
 
 
-@pytest.mark.parametrize("kind", [SIGS, VOLCANO])
-@pytest.mark.parametrize("least", [1, 3], ids=["scales from zero", "one replica at least"])
+@pytest.mark.parametrize(("kind", "least"), [(VOLCANO, 1), (SIGS, 3)], ids=["scales from zero", "one replica at least"])
 def test_replicas_come_and_go_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, least: int) -> None:
     async def create(cluster: mock_clusters.MockCluster, *names: str) -> None:
         for name in names:

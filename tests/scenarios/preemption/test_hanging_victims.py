@@ -28,20 +28,11 @@ def test_a_gang_that_grows_evicts_another_pod(tmp_path, monkeypatch):
     async def live_through():
         async with episodes.running_cluster(tmp_path, "hgx-h100=4", {}) as cluster:
             await _contest(cluster)
-            return _bound(cluster, "grows"), _bound(cluster, "job")
+            return (_bound(cluster, "grows"), _bound(cluster, "job")), invariants.records(cluster)["gang-hangs"]
 
     mock_clusters.quiet_scheduler(monkeypatch)
-    assert clocks.run(live_through(), monkeypatch) == (2, 1)
-
-
-def test_the_gang_of_the_pod_waits_for_no_capacity(tmp_path, monkeypatch):
-    async def live_through():
-        async with episodes.running_cluster(tmp_path, "hgx-h100=4", {}) as cluster:
-            await _contest(cluster)
-            return invariants.records(cluster)["gang-hangs"]
-
-    mock_clusters.quiet_scheduler(monkeypatch)
-    _, reason, message = clocks.run(live_through(), monkeypatch)
+    bound, (_, reason, message) = clocks.run(live_through(), monkeypatch)
+    assert bound == (2, 1)
     assert reason == "Incomplete"
     assert "should have terminated" in message
 

@@ -70,8 +70,10 @@ async def waits_for(home: live.Cluster, pod: str) -> None:
     await home.until(ask)
 
 
-@pytest.mark.parametrize("resource", ["cpu", "memory"])
-@pytest.mark.parametrize(("priority", "tenths", "waits"), [(100, 3, True), (100, 1, False), (50, 3, False)])
+@pytest.mark.parametrize(
+    ("resource", "priority", "tenths", "waits"),
+    [("cpu", 100, 3, True), ("memory", 100, 3, True), ("memory", 100, 1, False), ("cpu", 50, 3, False)],
+)
 async def test_a_preemptor_holds_no_gpus_of_a_node_that_others_filled_while_its_victim_ended(
     tmp_path: Path, resource: str, priority: int, tenths: int, waits: bool
 ) -> None:

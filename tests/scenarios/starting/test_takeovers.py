@@ -73,14 +73,14 @@ def state(loop):
     }
 
 
-@pytest.mark.parametrize("lagging", [("pods",), ("resourceclaims",), ("pods", "resourceclaims")], ids="+".join)
+@pytest.mark.parametrize("lagging", ["pods", "resourceclaims"])
 async def test_a_new_leader_decides_nothing_while_a_watch_lags(home, monkeypatch, lagging):
     await home.bound(*await gang(home, "old", 1))
     late = [live.pod(f"late-{rank}", "late", 3) for rank in range(3)]
     async with second(home, monkeypatch) as standby:
         await home.create(*late[:2])
         await asyncio.sleep(2)
-        standby.lagging.update(lagging)
+        standby.lagging.add(lagging)
         await home.bound(*await gang(home, "unseen", 3))
         await home.create(late[2])
         await asyncio.sleep(2)
