@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given, settings, strategies
 
 from scheduler.core.gang import effects, events, tenant_specs
+from scheduler.core.gang.queries import unit_domains, units
 from scheduler.core.model import gangs, reasons
 from tests.support import small_core
 from tests.support.small_core import NAMES
@@ -185,6 +186,22 @@ def test_what_is_left_when_the_last_replica_of_a_stage_is_preempted(decodes, fre
     assert "urgent" in cluster.nodes
     assert len(cluster.of("chat")) == len(cluster.stages("chat")) == left
     assert ("chat-decode-0" in cluster.names(effects.Evict)) == (left == 0)
+
+
+def test_a_pass_regroups_only_the_units_that_have_changed(monkeypatch):
+    cluster, regrouped, original = Cluster(r0n0=1), set(), units.waiting_replicas
+    cluster.submit(*(replica(f"u{unit}-{stage}-0", 4) for unit in range(3) for stage in STAGES))
+    monkeypatch.setattr(units, "waiting_replicas", lambda state, unit: regrouped.add(unit) or original(state, unit))
+    cluster.submit(small_core.gang("job", 1, 1), replica("u1-decode-1", 4))
+    assert [unit.name for unit in regrouped] == ["InferencePool ml/u1"]
+
+
+def test_a_replica_that_leaves_enough_capacity_needs_no_placement_of_the_whole_unit(monkeypatch):
+    cluster, sizes = Cluster(), (("decode", 4), ("prefill", 4))
+    cluster.submit(*(replica(f"chat-{stage}-0", 1, sizes=sizes) for stage in STAGES))
+    monkeypatch.delattr(unit_domains, "_with_replicas")
+    cluster.submit(*(replica(f"chat-{stage}-{number}", 1, sizes=sizes) for number in (1, 2, 3) for stage in STAGES))
+    assert (len(cluster.of("chat")), len(cluster.racks("chat"))) == (8, 1)
 
 
 STEPS = strategies.lists(

@@ -20,7 +20,8 @@ from scheduler.core.placement import placements
 def regroup_waiting_replicas(state: machine_state.MachineState) -> None:
     """Bring the queue entries of all units in line with the stages that they lack now."""
     for unit in list(state.queue.units):
-        _regroup_unit(state, unit)
+        if (present := units.stages_with_devices(state, unit)) != state.queue.regrouped.get(unit):
+            _regroup_unit(state, unit, present)
 
 
 def start_replicas(
@@ -36,9 +37,9 @@ def start_replicas(
         gang_starts.reserve_for_missing_followers(state, replica.name, state.now, starting=True)
 
 
-def _regroup_unit(state: machine_state.MachineState, unit: serving_units.UnitKey) -> None:
+def _regroup_unit(state: machine_state.MachineState, unit: serving_units.UnitKey, present: set[str]) -> None:
     waiting = units.waiting_replicas(state, unit)
-    missing = units.missing_stages(state, unit, waiting)
+    missing = tuple(sorted(units.wanted_stages(waiting) - present))
     # Of each stage the oldest goes first, but one whose pods exist goes before one whose pods were evicted.
     firsts: dict[str, queues.QueueEntry] = {}
     for entry in sorted(waiting, key=lambda each: (each.awaits_new_pods, each.submission_number)):
@@ -56,6 +57,10 @@ def _regroup_unit(state: machine_state.MachineState, unit: serving_units.UnitKey
     for name in list(state.queue.units[unit]):
         own = joint if joint and joint.gang.name == name else None
         _requeue_if_changed(state, state.queue.waiting[name], own, hold if name in held else None)
+    # New pods and the start or end of a leader change the arrangement too, but not the queue.
+    entries = [state.queue.waiting[name] for name in state.queue.units[unit]]
+    if not any(each.awaits_new_pods or each.submitted_gang.parents for each in entries):
+        state.queue.regrouped[unit] = present
     is_new = joint is not None and joint is not active[0].joint
     if joint and is_new and (never := wait_reasons.find_lasting_rejection(state, joint.gang)):
         state.dequeue_and_reject(state.queue.waiting[joint.gang.name], never)

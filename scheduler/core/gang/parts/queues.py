@@ -384,6 +384,8 @@ class Queue:
         Their entries in queue order.
     units : dict of UnitKey to dict of gang name to None
         The waiting gangs of each unit of serving. Those under a hold are only here and in `waiting`.
+    regrouped : dict of UnitKey to set of str
+        The stages that a unit had when `unit_starts` last arranged its waiting gangs, if those are still the same.
     """
 
     by_tenant: bool = False
@@ -398,6 +400,7 @@ class Queue:
     equivalence_classes: dict[EquivalenceClass, list[RankedEntry]] = field(default_factory=dict, init=False)
     sweeps: Sweeps = field(default_factory=Sweeps, init=False)
     units: dict[serving_units.UnitKey, dict[str, None]] = field(default_factory=dict, init=False)
+    regrouped: dict[serving_units.UnitKey, set[str]] = field(default_factory=dict, init=False)
 
     def copy(self) -> Queue:
         """Return an independent copy, including the cached rejections."""
@@ -426,6 +429,7 @@ class Queue:
         self.waiting[gang.name] = entry
         if unit := serving_units.unit_of(gang):
             self.units.setdefault(unit, {})[gang.name] = None
+            self.regrouped.pop(unit, None)
         self.sweeps.adjust_waiting_count(gang, +1)
         insort(self._order, (entry.attempt_order_key, entry.entry_id, entry))
         self._add_to_group_and_indexes(entry)
@@ -466,6 +470,7 @@ class Queue:
             return None
         if self.units and (unit := serving_units.unit_of(entry.gang)):
             del self.units[unit][name]
+            self.regrouped.pop(unit, None)
             if not self.units[unit]:
                 del self.units[unit]
         if entry.hold is None:

@@ -5,6 +5,7 @@ the others in which it fits, and a new revision to that of the old one. These ar
 """
 
 import bisect
+import itertools
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -15,7 +16,7 @@ from scheduler.core.gang.constraints.label_values import Answer
 from scheduler.core.gang.queries import replicas, units
 from scheduler.core.gang.queries.demands import Demand
 from scheduler.core.gang.state_views import StateView
-from scheduler.core.model import gangs, reasons, serving_units
+from scheduler.core.model import gangs, reasons, requests, serving_units
 from scheduler.core.placement import engine, placements, searches
 from scheduler.core.snapshot import bulk
 
@@ -43,17 +44,36 @@ def prefer_domain_of_unit(
         return choice
     domain, choice = _move_to_running_replicas(state, unit, demand.gang.name, choice)
     closed = choice.request.roles[0].request.nodes.closed
-    further = [gangs.with_excluded_domains(each, closed) for each in _list_further_replicas(state, unit, demand)]
+    further = _list_further_replicas(state, unit, demand, closed)
+    needs = itertools.accumulate(map(_count_whole_gpus, (choice.request, *further)))
+    del further[max(0, bisect.bisect_right([*needs], search.snapshot.free_in.item(domain)) - 1) :]
+    if not (further or (demand.entry and demand.entry.joint)):
+        return choice
+    finest = max(0, len(search.topology_tree.levels) - 2)
+    if _leaves_capacity(search, choice.placement, further, finest):
+        return _keeping_capacity(search, choice, further, finest)
 
     def misfits(count: int) -> bool:
         together = _with_replicas(choice.request, further[:count])
         return not engine.minimum_size_fits(search.snapshot, together, search.score, search.tiers, domain)
 
-    further = further[: bisect.bisect_left(range(1, len(further) + 1), True, key=misfits)]
+    if misfits(len(further)):
+        del further[bisect.bisect_left(range(1, len(further)), True, key=misfits) :]
     if not (further or (demand.entry and demand.entry.joint)):
         return choice
     whole = choice.place(_with_replicas(choice.request, further))
-    return _leave_capacity(search, choice, further, whole) if isinstance(whole, placements.Placement) else choice
+    if not isinstance(whole, placements.Placement):
+        return choice
+    level = min(search.topology_tree.levels.index(whole.level), finest)
+    kept = _keeping_capacity(search, choice, further, level)
+    if _leaves_capacity(search, choice.placement, further, level):
+        return kept
+    own = followed_gangs.remove_followers_from_placement(choice.request, whole, search.score, search.tiers)
+    # In a joint gang the bandwidth also counts links between the replicas, which carry no collectives.
+    is_slower = own.bandwidth_mb_s < choice.placement.bandwidth_mb_s and len(choice.request.roles) == 1
+    if is_slower and not (choice.request.replica and choice.request.replica.level):
+        return choice
+    return kept._replace(placement=replace(own, wish="its unit's other replicas fit there too"))
 
 
 def _move_to_running_replicas(
@@ -78,7 +98,9 @@ def _move_to_running_replicas(
     return engine.ROOT, choice
 
 
-def _list_further_replicas(state: StateView, unit: serving_units.UnitKey, demand: Demand) -> list[gangs.Gang]:
+def _list_further_replicas(
+    state: StateView, unit: serving_units.UnitKey, demand: Demand, excluded: Sequence[str]
+) -> list[gangs.Gang]:
     """Return the replicas that are to follow a demand, whether or not their pods exist yet, each with its followers.
 
     The stages alternate in proportion, so that the first few replicas of the list make a balanced unit.
@@ -99,8 +121,17 @@ def _list_further_replicas(state: StateView, unit: serving_units.UnitKey, demand
         for number in range(1, min(count, MAX_FURTHER_REPLICAS) + 1)
     )
     fleet = state.scoring.topology
-    wholes = {stage: followed_gangs.add_all_future_followers(gang, fleet) for stage, gang in samples.items()}
+    wholes = {
+        stage: gangs.with_excluded_domains(followed_gangs.add_all_future_followers(gang, fleet), excluded)
+        for stage, gang in samples.items()
+    }
     return [wholes[stage] for _, stage in sorted(turns)]
+
+
+def _count_whole_gpus(gang: gangs.Gang) -> int:
+    """Return a lower bound on the entirely free GPUs that a gang needs."""
+    plain = (role for role in gang.roles if role.request.kind is requests.RequestKind.WHOLE)
+    return sum(role.count * role.request.gpus for role in plain if not role.request.alternatives)
 
 
 def _roles_of(further: Sequence[gangs.Gang]) -> Iterator[gangs.Role]:
@@ -122,32 +153,27 @@ def _with_replicas(request: gangs.Gang, further: Sequence[gangs.Gang]) -> gangs.
     return replace(together, communicates=True, label_rules=tuple(rules))
 
 
-def _leave_capacity(
-    search: searches.PlacementSearch, choice: UnitChoice, further: Sequence[gangs.Gang], whole: placements.Placement
-) -> UnitChoice:
-    """Return a choice after which the `further` replicas fit in a domain as small as that of their placement `whole`."""
-    tree, request = search.topology_tree, choice.request
-    level = min(tree.levels.index(whole.level), max(0, len(tree.levels) - 2))
-    rest = gangs.Gang("further", tuple(_roles_of(further))) if further else None
+def _leaves_capacity(
+    search: searches.PlacementSearch, placement: placements.Placement, further: Sequence[gangs.Gang], level: int
+) -> bool:
+    """Return whether a placement is in one domain of a level, in which the `further` replicas still fit after it."""
+    domain, *others = set(search.topology_tree.ancestor[level][list(placement.nodes)].tolist())
+    if others or domain < 0:
+        return False
+    left = search.snapshot.copy()
+    bulk.take_all(left, placement.grants)
+    roles = tuple(_roles_of(further))
+    return not roles or engine.minimum_size_fits(left, gangs.Gang("further", roles), search.score, search.tiers, domain)
 
-    def leaves_enough(placement: placements.Placement) -> bool:
-        domain, *others = set(tree.ancestor[level][list(placement.nodes)].tolist())
-        if others or domain < 0:
-            return False
-        left = search.snapshot.copy()
-        bulk.take_all(left, placement.grants)
-        return rest is None or engine.minimum_size_fits(left, rest, search.score, search.tiers, domain)
+
+def _keeping_capacity(
+    search: searches.PlacementSearch, choice: UnitChoice, further: Sequence[gangs.Gang], level: int
+) -> UnitChoice:
+    """Return a choice whose `place` rejects placements after which the `further` replicas do not fit at a level."""
 
     def place(narrowed: gangs.Gang) -> Answer:
         found = choice.place(narrowed)
-        is_refused = isinstance(found, placements.Placement) and not leaves_enough(found)
+        is_refused = isinstance(found, placements.Placement) and not _leaves_capacity(search, found, further, level)
         return reasons.Rejection(narrowed.name, reasons.Reason.DOMAIN) if is_refused else found
 
-    if leaves_enough(choice.placement):
-        return UnitChoice(request, choice.placement, place)
-    own = followed_gangs.remove_followers_from_placement(request, whole, search.score, search.tiers)
-    # In a joint gang the bandwidth also counts links between the replicas, which carry no collectives.
-    is_slower = own.bandwidth_mb_s < choice.placement.bandwidth_mb_s and len(request.roles) == 1
-    if is_slower and not (request.replica and request.replica.level):
-        return choice
-    return UnitChoice(request, replace(own, wish="its unit's other replicas fit there too"), place)
+    return choice._replace(place=place)

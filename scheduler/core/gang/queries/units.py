@@ -16,19 +16,19 @@ def waiting_replicas(state: StateView, unit: serving_units.UnitKey) -> list[queu
     return [each for each in entries if _can_start_with_others(state, each.submitted_gang)]
 
 
-def missing_stages(
-    state: StateView, unit: serving_units.UnitKey, waiting: Iterable[queues.QueueEntry]
-) -> tuple[str, ...]:
-    """Return the stages that the `waiting` replicas do or await, and for which no replica has devices."""
-    replicas = filter(None, (each.gang.replica for each in waiting))
-    missing = {stage for each in replicas for stage in (each.stage, *each.awaits)}
-    missing -= {
-        serving_units.stage_of(each.gang) for each in state.placed_gangs.of_unit(unit) if not each.is_terminating
+def stages_with_devices(state: StateView, unit: serving_units.UnitKey) -> set[str]:
+    """Return the stages of which a unit has a replica that is placed and not terminating."""
+    placed = (each.gang for each in state.placed_gangs.of_unit(unit) if not each.is_terminating)
+    untracked = (each.gang for each in state.gang_history.untracked_gangs.values())
+    return {
+        *map(serving_units.stage_of, (*placed, *(gang for gang in untracked if serving_units.unit_of(gang) == unit)))
     }
-    if missing:
-        untracked = (each.gang for each in state.gang_history.untracked_gangs.values())
-        missing -= {serving_units.stage_of(gang) for gang in untracked if serving_units.unit_of(gang) == unit}
-    return tuple(sorted(missing))
+
+
+def wanted_stages(waiting: Iterable[queues.QueueEntry]) -> set[str]:
+    """Return the stages that the `waiting` replicas do or await."""
+    replicas = filter(None, (each.gang.replica for each in waiting))
+    return {stage for each in replicas for stage in (each.stage, *each.awaits)}
 
 
 def _can_start_with_others(state: StateView, gang: gangs.Gang) -> bool:
