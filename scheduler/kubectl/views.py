@@ -53,6 +53,7 @@ def gang_briefly(paper: tables.Paper, answer: Answer) -> None:
         ("state", _state(answer) + (f" ({gang['reason']})" if cause else "")),
         ("placement" if is_placed and not cause else "cause", cause or gang["why"]),
         *(("also", each) for each in further),
+        ("unit", _unit(gang)),
         ("nodes", reasons.summarize_names(nodes, 4)),
         *link_views.facts(answer),
         ("run time", (answer.get("runTime") or {}).get("text", "") if is_placed else ""),
@@ -72,6 +73,10 @@ def _title(gang: Answer) -> str:
     """Name a gang's workload, or else the gang: no Job has the name of a gang."""
     kind = gang["kind"] if gang.get("owner") and gang["kind"] != "Annotated" else "Gang"
     return f"{kind} {gang['namespace']}/{gang.get('owner') or gang['name']}"
+
+
+def _unit(gang: Answer) -> str:
+    return f"{gang['unit']} (role: {gang['unitRole']})" if gang.get("unit") else ""
 
 
 def _state(answer: Answer) -> str:
@@ -115,6 +120,7 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
             "tenant": f"{gang['tenant']}, priority {gang['priority']}",
             "quota": answer.get("charge", ""),
             "replica of": gang.get("pool", ""),
+            "unit": _unit(gang),
             "requests": "; ".join(_role(each) for each in answer["roles"]),
             "domain": " ".join(dict.fromkeys((gang["level"], gang["domain"]))).strip(),
             "bandwidth": _bandwidth(gang),
@@ -156,6 +162,7 @@ def pod(paper: tables.Paper, answer: Answer) -> None:
             "requests": answer["asks"],
             "gates": ", ".join(answer["gates"]),
             "gang": _gang_of_pod(gang, answer["text"]) if gang else "",
+            "unit": _unit(gang) if gang else "",
             "rank": f"{member['rank']} (role: {member['role']})" if member else "",
             "chosen node": member["node"] if member else "",
             "devices": ", ".join(each["device"] for each in devices),

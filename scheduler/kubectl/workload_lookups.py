@@ -142,7 +142,9 @@ def _merged(kind: str, name: str, answers: list[Answer]) -> Answer:
     gangs = {gang["name"]: gang for each in answers for gang in each["workload"]["gangs"]}
     unlisted = sum(each["workload"]["total"] - len(each["workload"]["gangs"]) for each in answers)
     ordered = sorted(gangs.values(), key=lambda gang: gang["state"] == "Running")
-    return answers[0] | {"workload": {"kind": kind, "name": name, "total": len(gangs) + unlisted, "gangs": ordered}}
+    units = {(unit["name"], unit["revision"]): unit for each in answers for unit in each.get("units", ())}
+    whole = {"kind": kind, "name": name, "total": len(gangs) + unlisted, "gangs": ordered}
+    return answers[0] | {"workload": whole, "units": list(units.values())}
 
 
 def _with_group(kind: str, api_version: str) -> str:

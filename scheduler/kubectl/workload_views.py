@@ -10,8 +10,15 @@ ROWS = 8
 
 
 def workload(paper: tables.Paper, answer: views.Answer, is_wide: bool) -> None:
-    """Print a summary of the workload's gangs if it has several, and then the report on the first gang."""
-    if (whole := answer.get("workload")) and whole["total"] > 1:
+    """Print the workload's units of serving, a summary of its gangs if it has several, and the report on the first gang."""
+    whole = answer.get("workload")
+    units = answer.get("units", ()) if is_wide or (whole and whole["kind"] != "Pod") else ()
+    for unit in units if is_wide else units[:ROWS]:
+        _unit(paper, unit)
+    if not is_wide and len(units) > ROWS:
+        paper.line(f"{len(units) - ROWS} more units not shown; to list all, use -o wide.")
+        paper.line()
+    if whole and whole["total"] > 1:
         parts = whole["gangs"]
         shown = parts if is_wide else parts[:ROWS]
         states = [f"{count} {state}" for state, count in Counter(each["state"] for each in parts).items()]
@@ -25,6 +32,28 @@ def workload(paper: tables.Paper, answer: views.Answer, is_wide: bool) -> None:
         paper.line()
         paper.line(f"Details of {_argument(parts[0])} follow. For another row, run: kubectl muster explain NAME")
     (views.gang if is_wide else views.gang_briefly)(paper, answer)
+
+
+def _unit(paper: tables.Paper, unit: views.Answer) -> None:
+    revision = f", revision {unit['revision']}" if unit["revision"] else ""
+    lacking = [role["name"] for role in unit["roles"] if not role["running"] and (role["wanted"] or role["waiting"])]
+    state = f"no replica of {' or '.join(lacking)} is running" if lacking else "every role is running"
+    paper.line(f"{unit['name']}{revision}: {state}", "bold")
+    paper.table(["ROLE", "RUNNING", "WAITING", "NODES", "WORKLOAD"], map(_role_row, unit["roles"]))
+    roles_by_cause: dict[str, list[str]] = {}
+    for role in (role for role in unit["roles"] if role["why"]):
+        roles_by_cause.setdefault(role["why"], []).append(role["name"])
+    for why, roles in roles_by_cause.items():
+        paper.hanging(f"  {', '.join(roles)}: ", why)
+    for link in unit["links"]:
+        paper.hanging("  links: ", link["text"])
+    paper.line()
+
+
+def _role_row(role: views.Answer) -> list[object]:
+    running = str(role["running"]) + ("" if role["wanted"] is None else f"/{role['wanted']}")
+    nodes, workloads = (reasons.summarize_names(role[field], 2) for field in ("nodes", "workloads"))
+    return [role["name"], running, role["waiting"], nodes, workloads]
 
 
 def _row(part: views.Answer) -> list[object]:

@@ -82,8 +82,12 @@ def _in_turn(ctx: Context, ledger: quotas.Ledger, limited: list[TrackedGang]) ->
     A borrower lets the owners of other tenants pass, but not the smaller gangs of its own.
     """
 
-    def order(gang: TrackedGang) -> tuple[int, bool, int, float]:
-        return gang.scale_up.timeouts, not _misses_pods(gang), -_asked(gang).priority, ctx.places.since_s(gang.key)
+    def order(gang: TrackedGang) -> tuple[int, bool, int, float, bool]:
+        # The first replicas of a unit of serving have one position, and are of no use without each other.
+        entry = ctx.machine.queue.find_deciding_entry(gang.key)
+        firsts = [each.name for each in entry.joint.replicas] if entry and entry.joint else [gang.key]
+        since_s = ctx.places.since_s(firsts[0] if gang.key in firsts else gang.key)
+        return gang.scale_up.timeouts, not _misses_pods(gang), -_asked(gang).priority, since_s, gang.key not in firsts
 
     for _, peers in itertools.groupby(sorted(limited, key=order), key=lambda gang: gang.scale_up.timeouts):
         later, borrowing = [], set[str]()

@@ -78,7 +78,11 @@ def _with_victims(decided: Sequence[effects.Effect]) -> Iterator[effects.Effect]
     claimants = {each.by.gang for each in evictions if each.by}
     starts = {each.gang.name: turn for turn, each in enumerate(decided) if isinstance(each, effects.Start)}
     for turn, effect in enumerate(decided):
-        is_overcome = effect.gang.name in claimants and turn < starts.get(effect.gang.name, 0)
+        joined = isinstance(effect, effects.Wait) and effect.rejection.message_argument_of_cause(
+            "UnitStartsWhole", "replicas"
+        )
+        name = joined[0] if joined else effect.gang.name  # A unit of serving preempts under its first replica's name.
+        is_overcome = name in claimants and turn < starts.get(name, 0)
         if isinstance(effect, effects.Wait) and is_overcome and not effect.rejection.is_capacity_free_soon:
             yield replace(effect, rejection=effect.rejection.with_causes_appended(causes.PODS_TERMINATING))
         else:

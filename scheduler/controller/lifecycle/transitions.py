@@ -84,7 +84,7 @@ def _lacks_its_nodes(ctx: Context, key: str) -> bool:
 
     Nodes are reserved only in the scheduling pass after a refusal.
     """
-    machine, entry = ctx.machine, ctx.machine.queue.waiting.get(key)
+    machine, entry = ctx.machine, ctx.machine.queue.find_deciding_entry(key)
     if (
         entry is None
         or machine.config.mode_rules.forbids_overtaking

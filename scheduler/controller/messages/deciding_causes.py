@@ -44,6 +44,8 @@ class CauseRule(NamedTuple):
 
 
 RULES = {
+    # The gang is not tried at all, so nothing else can start it.
+    "UnitLacksRoles": CauseRule({Reason.QUEUED}, alone=True),
     # A search has proved that these remedies start the gang.
     "Offer": CauseRule(ALL_REASONS),
     "NotMoved": CauseRule(ALL_REASONS),
@@ -162,7 +164,6 @@ RULES = {
     "NodesReserved": CauseRule(CAPACITY_REASONS),
     "QuotaReserved": CauseRule({Reason.QUOTA}, remedy=None),
     "ReservationDebt": CauseRule(CAPACITY_OR_QUOTA_REASONS),
-    "UnitLacksRoles": CauseRule({Reason.QUEUED}, "see why the pods of that role wait, or scale it to zero", alone=True),
     "BehindLaterJob": CauseRule({Reason.QUEUED}, remedy=None),
     "OverFairShare": CauseRule({Reason.QUEUED}, alone=True),
     "BehindUnusedQuota": CauseRule({Reason.QUEUED}, alone=True),

@@ -125,6 +125,8 @@ def _reservation(facts: EvictionFacts) -> str:
 
 def _why(facts: EvictionFacts) -> str:
     gang, by = facts.gang.workload.gang, facts.by
+    if by and by.lost_stages and gang and gang.replica:
+        return gang_messages.loses_roles(gang.replica.unit_name, by.lost_stages)
     is_exchanged = by and by.in_exchange and facts.reason is effects.Eviction.RECLAIMED
     because = gang_messages.EXCHANGED if is_exchanged else facts.reason.rule.because
     tenant = f"tenant {gang.tenant}" if gang else "its tenant"

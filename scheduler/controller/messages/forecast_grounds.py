@@ -25,7 +25,7 @@ def founded(state: state_views.StateView, waiting: Iterable[str], terminating_in
     judged: dict[frozenset[node_constraints.NodeConstraints], bool] = {}
 
     def has_grounds(name: str) -> bool:
-        gang = state.queue.waiting[name].gang
+        gang = state.queue.entry_tried_for(state.queue.waiting[name]).gang
         asked = node_masks.node_constraints_of_gang(gang)
         if asked not in judged:
             judged[asked] = (

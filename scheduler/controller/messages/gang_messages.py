@@ -567,8 +567,19 @@ def for_whom(by: effects.Claimant | None) -> str:
     """Format the last clause of a message about an eviction, which names who gets the capacity, or "" if nobody does."""
     if by is None:
         return ""
-    exchange = f", because {EXCHANGED.format(tenant='its tenant')}" if by.in_exchange else ""
-    return f"; evicted for tenant {by.tenant}" + (f" ({by.gang})" if by.gang else "") + exchange
+    return f"; evicted for tenant {by.tenant}" + (f" ({by.gang})" if by.gang else "") + why_this_victim(by)
+
+
+def why_this_victim(by: effects.Claimant) -> str:
+    """Format the clause for a victim that is evicted in place of another gang or together with one, or else ""."""
+    if by.lost_stages:
+        return f", because {loses_roles('its unit of serving', by.lost_stages)}"
+    return f", because {EXCHANGED.format(tenant='its tenant')}" if by.in_exchange else ""
+
+
+def loses_roles(unit: str, roles: Sequence[str]) -> str:
+    """Format why a replica is evicted together with those of other roles."""
+    return f"{unit} is losing its last replica of {' and of '.join(roles)}, without which it cannot serve"
 
 
 def why_evicted(reason: effects.Eviction, lost_gpu_s: int, spared: str = "") -> str:

@@ -1,6 +1,7 @@
 """Format a `Rejection`, and the causes that the engine, the decision machine and the diagnosis attach to it."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from scheduler.controller.messages import calendar_messages, tenant_messages, verdict_messages, wording
 from scheduler.core.gang.parts import reserved_capacity, run_times
@@ -27,7 +28,7 @@ WHOLE_FLEET = "cluster"
 
 def summary(refusal: Rejection) -> str:
     """Format why a gang cannot be placed, with the reason code and causes, worded in terms of the whole cluster."""
-    return text(refusal) if is_told_by_causes(refusal) else around(refusal, _of_fleet(refusal))
+    return text(refusal) if is_told_by_causes(refusal) or _names_unit(refusal) else around(refusal, _of_fleet(refusal))
 
 
 def text(refusal: Rejection) -> str:
@@ -40,13 +41,32 @@ def message(refusal: Rejection) -> str:
 
     A cluster-wide shortage is worded in terms of the nodes that the gang may use, since only those were counted.
     """
-    if is_told_by_causes(refusal):
+    if refusal.is_about_unit:
+        opening, rest = split_off_unit(refusal)
+        return opening + message(rest)
+    if is_told_by_causes(refusal) or _names_unit(refusal):
         return because(refusal, detail(refusal))
     if refusal.nearest != WHOLE_FLEET or refusal.reason is Reason.QUOTA:
         return _of_fleet(refusal) + _bracketed(refusal)
     where = "among" if requests.parse_resource_name(refusal.resource).kind in requests.ONE_PER_NODE_KINDS else "on"
     lacks = f"{wording.gang(refusal.gang)} lacks {_lack(refusal.missing, refusal.resource)}"
     return f"{lacks} {where} the nodes that it may use" + ", even when empty" * refusal.permanent + _bracketed(refusal)
+
+
+def split_off_unit(refusal: Rejection) -> tuple[str, Rejection]:
+    """Return the opening words of a message about a unit of serving, and the rejection with which it continues.
+
+    For any other rejection, they are "" and the rejection itself.
+    """
+    unit = [each for each in refusal.causes if each.reason == "UnitStartsWhole"]
+    if not unit:
+        return "", refusal
+    rest = refusal.without_causes(*unit, Cause.from_facts("Roles", roles=()))
+    return f"{wording.describe(unit[:1])}, and ", replace(rest, gang=wording.Named("it"))
+
+
+def _names_unit(refusal: Rejection) -> bool:
+    return any(each.reason in ("UnitStartsWhole", "UnitLacksRoles") for each in refusal.causes)
 
 
 def is_told_by_causes(refusal: Rejection) -> bool:
@@ -210,6 +230,16 @@ def _gpus(milli: int) -> str:
     return f"{milli / devices.WHOLE_GPU_MILLI:g}"
 
 
+def _unit_starts_whole(unit: str, roles: Sequence[str], replicas: Sequence[str], milli: int, level: str) -> str:
+    size = f"{_gpus(milli)} GPU{'s' * (milli != devices.WHOLE_GPU_MILLI)}{level and f' in one {level}'}"
+    return f"{unit} needs one replica each of {' and '.join(roles)} ({size})"
+
+
+def _unit_lacks_roles(unit: str, roles: Sequence[str], causes: Sequence[Cause] = (), remedy: str = "") -> str:
+    lacks = f"{unit} cannot serve until a replica of {' and one of '.join(roles)} can start"
+    return "; ".join(filter(None, (lacks, wording.describe(causes), remedy)))
+
+
 wording.define(
     ", ",
     AdvanceReservation=calendar_messages.excluding,
@@ -322,8 +352,6 @@ wording.define(
     AssignedTooMany="{pods} pods are assigned to {domain}, which allows only {most}",
     # The queue and quotas.
     Behind=lambda gang: f"behind {wording.gang(gang)}",
-    UnitStartsWhole=lambda unit, roles: f"{unit} starts only with one replica each of {' and '.join(roles)}",
-    UnitLacksRoles=lambda unit, roles: f"{unit} cannot serve until a replica of {' and one of '.join(roles)} can start",
     BehindQuota=lambda gang, tenant: (
         f"behind {wording.gang(gang)}, for which the quota of {wording.tenant(tenant)} is reserved"
     ),
@@ -372,6 +400,8 @@ wording.define(
     NothingToBorrow=lambda gpus: (
         f"tenants lend only their nominal quota, and all of them together have {format_count(gpus, 'nominal GPU')}"
     ),
+    UnitStartsWhole=_unit_starts_whole,
+    UnitLacksRoles=_unit_lacks_roles,
     LendersBusy="other tenants have too little unused quota",
     QuotaReserved="quota that becomes free is reserved for this workload",
     QuotaAndNodes="quota alone would not help: too few nodes are available to it now",

@@ -61,10 +61,11 @@ def summarize(
     `outlook` words the rejection of a gang that needs no remedy, because nodes are on their way.
     """
     wait = replace(wait, refusal=card_units.named(wait.refusal, wait.gang, wait.cache.live))
-    details, separate = _split(wait)
+    opening, own = refusal_messages.split_off_unit(wait.refusal)
+    details, separate = _split(replace(wait, refusal=replace(own, gang=wait.refusal.gang)))
     others = [audience.cause(each) for each in (*separate, *found, *wait.further)]
     named = tuple(audience.cause(each) for each in details)
-    refusal = replace(wait.refusal, gang=workload_names.of(wait.workload), causes=named)
+    refusal = replace(wait.refusal, gang=own.gang if opening else workload_names.of(wait.workload), causes=named)
     deciding = deciding_causes.choose_deciding_cause(refusal, unavailable_nodes.without_incidental(wait, others))
     present = {each.reason for each in others}
     rest = (each for each in others if each != deciding and CONTINUED_CAUSES.get(each.reason) not in present)
@@ -103,6 +104,7 @@ def summarize(
         if is_long and refusal.nearest and refusal.reason in deciding_causes.CAPACITY_OR_QUOTA_REASONS:
             cause = _joined(headline(replace(refusal, causes=())), words)
             further.insert(0, refusal_messages.detail(refusal))
+    cause = opening + cause
     message = _joined(cause, remedy) + _counted(len(further))
     return Summary(wait.refusal, message, tuple(further), cause, remedy, (*others, *wait.remedies, *[STOP] * is_futile))
 

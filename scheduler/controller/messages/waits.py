@@ -84,7 +84,10 @@ class Wait:
         what keeps that part of the queue from preempting.
         """
         queue = self.machine.queue
-        if len(self.machine.placed_gangs) <= FEW_RUNNING or (entry := queue.waiting.get(self.refusal.gang)) is None:
+        if (
+            len(self.machine.placed_gangs) <= FEW_RUNNING
+            or (entry := queue.find_deciding_entry(self.refusal.gang)) is None
+        ):
             return False
         return entry not in itertools.islice(queue.entries_with_same_tenant_and_priority(entry.gang), FIRST)
 

@@ -194,7 +194,7 @@ def _extract_rejection_of_copy(
     resulting_effects: Sequence[effects.Effect], gang: gangs.Gang, gang_copy: gangs.Gang
 ) -> reasons.Rejection:
     """Extract the rejection of `gang_copy` from a list of scheduling decisions, and rename it to `gang`."""
-    [refusal] = [
+    *_, refusal = [  # A replica is refused again if the replicas of its unit are regrouped.
         replace(effect.rejection, gang=gang.name)
         for effect in resulting_effects
         if isinstance(effect, effects.Wait | effects.Reject) and effect.gang.name == gang_copy.name

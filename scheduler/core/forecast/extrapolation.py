@@ -121,9 +121,13 @@ def extrapolate_start_times(
         queues_by_key.setdefault(_key_of_competing_gangs(machine, gang), GpuCountQueue()).ends.append(
             (time, quotas.gang_cost_milli(gang))
         )
+    joints: list[queues.QueueEntry] = []
     for entry in _entries_fitting_after_gangs_end(machine, ends):
-        if gpu_queue := queues_by_key.get(_key_of_competing_gangs(machine, entry.gang)):
-            gpu_queue.add(queued(entry.gang, entry.key, entry.gang.name))
+        firsts = {each.name for each in entry.joint.replicas} if entry.joint else ()
+        joints += [entry] if firsts else []
+        for each in (entry, *(held for held in machine.queue.entries_held_for(entry) if held.gang.name not in firsts)):
+            if gpu_queue := queues_by_key.get(_key_of_competing_gangs(machine, each.gang)):
+                gpu_queue.add(queued(each.gang, max(each.key, entry.key), each.gang.name))
     period_s = past_gangs.MIN_HISTORY_S
     for time, gang in itertools.islice(simulation.arrivals, past_gangs.MAX_REPLAYED_SUBMISSIONS):
         period_s = max(period_s, time - simulation.now)
@@ -131,10 +135,20 @@ def extrapolate_start_times(
             gpu_queue.arrivals.append(
                 (time, queued(gang, (-gang.priority, machine.starvation_deadline_and_run_time(gang, time)[0], 0), ""))
             )
-    for gpu_queue in queues_by_key.values():
-        yield from gpu_queue.simulate_start_times(
-            period_s, 0.0 if machine.config.mode_rules.forbids_overtaking else backfill_fraction
-        )
+    overtaking = 0.0 if machine.config.mode_rules.forbids_overtaking else backfill_fraction
+    starts = dict(pair for each in queues_by_key.values() for pair in each.simulate_start_times(period_s, overtaking))
+    for entry in joints:
+        _start_with_unit(machine.queue, entry, starts)
+    yield from starts.items()
+
+
+def _start_with_unit(queue: queues.Queue, entry: queues.QueueEntry, starts: dict[str, float]) -> None:
+    """Correct `starts`: the first replicas of a unit start with its joint gang `entry`, and no other one before that."""
+    assert entry.joint is not None
+    unit_start = starts.get(entry.gang.name, math.inf)
+    starts |= {each.name: unit_start for each in entry.joint.replicas}
+    for name in (held.gang.name for held in queue.entries_held_for(entry)):
+        starts[name] = max(starts.get(name, math.inf), unit_start)
 
 
 def _key_of_competing_gangs(machine: decision_machine.MachineView, gang: gangs.Gang) -> Hashable:

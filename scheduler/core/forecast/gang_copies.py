@@ -14,7 +14,7 @@ from scheduler.core.gang import decision_machine
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.queries import exclusions, placing, queue_order
 from scheduler.core.gang.reservations import reserved_nodes, reserved_quotas
-from scheduler.core.model import gangs
+from scheduler.core.model import gangs, serving_units
 from scheduler.core.placement import device_choice, engine, scorings
 from scheduler.core.placement.feasibility import domain_capacity, node_capacity
 from scheduler.core.placement.packing import role_choice
@@ -70,6 +70,8 @@ def find_fitting_copies(machine: decision_machine.MachineView, gang: gangs.Gang)
         return None
     if machine.queue.has_starving_gang_above_priority(machine.now, gang.priority):
         return None  # Submitting the gang could trigger a reservation.
+    if serving_units.unit_of(gang) in machine.queue.units:
+        return None  # It may have to wait for the other roles of its unit.
     deadline, lasts_s = machine.starvation_deadline_and_run_time(gang, machine.now)
     key = -gang.priority, deadline, sys.maxsize
     ahead = any(

@@ -177,9 +177,10 @@ class Machine(machine_state.MachineState):
 
         The methods in `config.offers` are tried in order. Returns None if none works.
         """
-        entry = None if name in self.notices.postponed else self.queue.waiting.get(name)
+        entry = self.queue.find_deciding_entry(name)
         if (
             entry is None
+            or entry.gang.name in self.notices.postponed
             or not entry.gang.preempts
             or exclusions.find_blocking_quota_reservation(self, entry) is not None
         ):

@@ -511,13 +511,15 @@ class Reject:
 class Claimant:
     """The gang, with its tenant, for which others are evicted. For a tenant's reservation, `gang` is "".
 
-    `in_exchange` means that the victim is within its tenant's quota, and is evicted in place of a borrower. Only
-    messages use it, so it is not in the decision log.
+    `in_exchange` means that the victim is within its tenant's quota, and is evicted in place of a borrower. With
+    `lost_stages`, it is evicted only because its unit of serving loses the last replica of these. Only messages use the
+    two, so they are not in the decision log.
     """
 
     gang: str
     tenant: str
     in_exchange: bool = field(default=False, compare=False)
+    lost_stages: tuple[str, ...] = field(default=(), compare=False)
 
     @classmethod
     def from_gang(cls, gang: gangs.Gang) -> Claimant:

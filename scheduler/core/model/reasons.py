@@ -273,6 +273,16 @@ class Rejection:
         return any(cause.source is source for cause in flatten_nested_causes(self.causes))
 
     @property
+    def is_about_unit(self) -> bool:
+        """Whether it is about one replica of each role of the gang's unit of serving, and not about the gang alone."""
+        return any(cause.reason == "UnitStartsWhole" for cause in self.causes)
+
+    def with_subject_of(self, other: Rejection) -> Rejection:
+        """Return this rejection as one of the same gang as `other`, and of the same unit of serving."""
+        unit = [cause for cause in other.causes if cause.reason == "UnitStartsWhole" and cause not in self.causes]
+        return replace(self, gang=other.gang, causes=(*self.causes, *unit)) if unit else self
+
+    @property
     def is_device_search_cut_off(self) -> bool:
         """Whether the gang may fit on devices that the search did not try."""
         return DEVICE_SEARCH_CUT_OFF in self.causes

@@ -31,7 +31,10 @@ def find_capacity(
     if tracked.withheld is not None:
         why = f"nothing that is running, because {wording.describe([tracked.withheld])}"
         return lambda: console_types.Room(by=by, gang=key, text=why, clearing=None)
-    state, entry = machine.copy(explainer.loop.clock()), machine.queue.waiting.get(key)
+    if key in machine.queue.waiting and machine.queue.find_deciding_entry(key) is None:  # Its unit lacks another role.
+        why = tracked.status.about.cause
+        return lambda: console_types.Room(by=by, gang=key, text=why, clearing=None)
+    state, entry = machine.copy(explainer.loop.clock()), machine.queue.find_deciding_entry(key)
     asked, refusal = entry.gang if entry else gang, explainer.refusal(tracked)
 
     def job() -> console_types.Room:

@@ -26,6 +26,8 @@ def overview(
     first = {
         name: place for place, name in enumerate(dict.fromkeys((*front, *loop.machine.queue.gang_names_in_order())))
     }
+    held = loop.machine.queue.held_entries()
+    first |= {each.gang.name: first[each.hold.joint] for each in held if each.hold and each.hold.joint in first}
     waiting.sort(key=lambda tracked: (first.get(tracked.key, len(first)), tracked.key))
     groups = _equal_replicas(waiting)[:most]
     lines = [explainer.summarize_gang(group[0]) for group in groups]

@@ -114,7 +114,8 @@ class GangLine(Value, frozen=True):
     unknown. `policy` is the scoring policy that chose the placement, or would choose it now. Of the `wanted` pods,
     `pods` exist, and `placed` have a node and are not terminating. `why` has the deciding cause of a wait, and
     `furtherCauses` the others. `workload` is the object that the user created, such as "Deployment ml/chat".
-    `reason`, `cause` and `remedy` are the parts of `why`, or "" where it has no such part.
+    `reason`, `cause` and `remedy` are the parts of `why`, or "" where it has no such part. A replica of a model that is
+    served by several roles, such as prefill and decode, has its `unit` of serving and its `unitRole` there.
     """
 
     namespace: str
@@ -143,6 +144,8 @@ class GangLine(Value, frozen=True):
     reason: str = ""
     cause: str = ""
     remedy: str = ""
+    unit: str = ""
+    unit_role: str = ""
 
 
 class Gangs(Value, frozen=True):
@@ -211,6 +214,53 @@ class Workload(Value, frozen=True):
     gangs: list[WorkloadGang]
 
 
+class UnitRole(Value, frozen=True):
+    """One role of a unit of serving, such as prefill. The numbers count replicas, however many pods each has.
+
+    `wanted` is null if Muster does not know the `workloads`. `why` is the cause for which the first replica that is not
+    running waits, or says that the role has no pods.
+    """
+
+    name: str
+    workloads: list[str]
+    wanted: int | None
+    running: int
+    waiting: int
+    nodes: list[str]
+    why: str
+
+
+type Transport = Literal["nvlink", "rdma", "network", "unknown"]
+
+
+class UnitLink(Value, frozen=True):
+    """How the running pods of two roles are connected. `text` says what the other fields hold.
+
+    `domain` is the smallest domain that has all these pods, and `level` its level, such as "node", "rack" or "cluster".
+    `transport` is the best link that all of them can use: "nvlink" in one NVLink domain, "rdma", or the pod "network".
+    It is "unknown" if the pods may get NICs in a way that Muster cannot see.
+    """
+
+    roles: list[str]
+    level: str
+    domain: str
+    transport: Transport
+    text: str
+
+
+class Unit(Value, frozen=True):
+    """One revision of a unit of serving: the replicas that answer requests together, such as a DisaggregatedSet's slice.
+
+    `hasEveryRole` is whether a replica is running for each role that is not scaled to zero.
+    """
+
+    name: str
+    revision: str
+    has_every_role: bool
+    roles: list[UnitRole]
+    links: list[UnitLink]
+
+
 class Links(Value, frozen=True):
     """How the devices of a gang are connected, and how that compared with the best in the cluster when it was placed.
 
@@ -242,6 +292,7 @@ class Gang(Value, frozen=True):
     workloads, as far as the caller may see them. `charge` says why the gang costs more quota than its GPUs, if it does.
     `links` is null without a placement. `nodeTrees` has up to two of its nodes, with its devices selected. For a placed
     standalone pod, `comparedNow` has the score terms of its node and of the best others if it were placed again now.
+    `units` has up to 64 units of serving to which the gangs belong; those that lack a role come first.
     """
 
     by: Replica
@@ -264,6 +315,7 @@ class Gang(Value, frozen=True):
     links: Links | None = None
     node_trees: list[NodeTree] = []
     compared_now: list[Candidate] = []
+    units: list[Unit] = []
 
 
 class NodesByReason(Value, frozen=True):

@@ -22,7 +22,7 @@ from scheduler.core.gang.constraints import replacements
 from scheduler.core.gang.diagnosis import blockers, verdicts
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.queries import gang_times
-from scheduler.core.model import gangs, names, reasons
+from scheduler.core.model import gangs, names, reasons, serving_units
 from scheduler.core.placement import engine, explanations, placements, scorings
 from scheduler.core.snapshot import snapshots
 from scheduler.endpoints.explain import answer_types, callers, explain_links, history, loop_views, missing_gangs
@@ -122,7 +122,8 @@ class Explain:
         placed = gang.plan is not None or gang.placement is not None or self._is_hidden(gang)
         waits = asked is not None and not placed and gang.workload.complete
         available, score = self.free_snapshot(), self.scoring()
-        queued = self.loop.machine.queue.waiting.get(gang.key)
+        queued = self.loop.machine.queue.find_deciding_entry(gang.key)
+        tried = queued.gang if queued and queued.joint else asked
         state = self.loop.machine.copy(self.loop.clock()) if queued else None
         bare = answer_types.Gang(
             by=self.by(),
@@ -135,7 +136,12 @@ class Explain:
             passed_over=[],
             refusal=refused(self.caller.rejection(refusal)) if refusal else None,
             history=[each.told(self.caller) for each in self.past.of(gang.key)],
-            kept=reserved_nodes(gang.key, self.loop, self.clock().timestamp() - self.loop.clock(), self.caller),
+            kept=reserved_nodes(
+                queued.gang.name if queued else gang.key,
+                self.loop,
+                self.clock().timestamp() - self.loop.clock(),
+                self.caller,
+            ),
             run_time=self.run_time(gang),
             charge=charge_messages.describe(self.loop.machine, asked) if asked else "",
             links=explain_links.of_gang(self.loop, gang),
@@ -153,7 +159,7 @@ class Explain:
         position = grounds.position(self.loop.machine, gang.key, self.loop.clock())
 
         def job() -> answer_types.Gang:
-            explanation = explanations.explain_placement(available, asked, score) if waits and asked else None
+            explanation = explanations.explain_placement(available, tried, score) if waits and tried else None
             passed = [candidate(each) for each in explanation.passed_over] if explanation else []
             passed.sort(key=lambda each: each.level == available.topology.tree.levels[-1])  # single nodes come last
             why = explanation.decision if explanation and isinstance(explanation.decision, reasons.Rejection) else None
@@ -308,7 +314,7 @@ class Explain:
         if self._is_hidden(tracked):
             nodes = {member.pod.node for member in workload.members}
         sharing = len(shared_claims.all_followers(workload, self._cache))
-        why = _why(answered)
+        why, unit = _why(answered), serving_units.unit_of(gang) if gang else None
         about = answered.status.about if why and why == answered.status.message else tracked_gangs.NO_FACTS
         return answer_types.GangLine(
             namespace=identity.namespace,
@@ -337,6 +343,8 @@ class Explain:
             starts=expected_start(tracked.key, self.loop, self.clock().timestamp() - self.loop.clock()),
             pool=gang.replica.pool if gang and gang.replica else "",
             policy=self._policy(tracked),
+            unit=unit.name if unit else "",
+            unit_role=serving_units.stage_of(gang) if gang and unit else "",
         )
 
     def state(self, tracked: tracked_gangs.TrackedGang) -> str:
@@ -404,16 +412,24 @@ class Explain:
 
     def workload_name(self, key: str, whole: bool = True) -> str:
         """Return what messages call a gang, or "" if it is not tracked or the caller may not see it."""
-        gang = self.loop.tracked.get(key)
-        return str(workload_names.of(gang.workload, whole)) if gang and self.readable.shows(key) else ""
+        gang, entry = self.loop.tracked.get(key), self.loop.machine.queue.waiting.get(key)
+        if gang is None or not self.readable.shows(key):
+            return ""
+        if entry and entry.joint and entry.gang.replica:  # It waits for the capacity of several replicas.
+            return entry.gang.replica.unit_name
+        return str(workload_names.of(gang.workload, whole))
 
     def refusal(self, gang: tracked_gangs.TrackedGang) -> reasons.Rejection | None:
         """Return the reason why a queued gang cannot start, or None if it is already placed or no reason is stored."""
         refusal = self.loop.why(gang.key) if gang.plan is None else None
         if refusal is None:
             return gang.status.about.refusal if gang.state is tracked_gangs.State.REJECTED else None
-        machine = self.loop.machine
-        return verdicts.explain_rejection_with_remedies(machine, machine.queue.waiting[gang.key].gang, refusal).refusal
+        entry = self.loop.machine.queue.find_deciding_entry(gang.key)
+        return (
+            verdicts.explain_rejection_with_remedies(self.loop.machine, entry.gang, refusal).refusal
+            if entry
+            else refusal
+        )
 
     def _since(self, tracked: tracked_gangs.TrackedGang) -> str:
         """Return the timestamp at which a gang was queued or placed, or "" if it is neither.

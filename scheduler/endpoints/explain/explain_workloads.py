@@ -1,9 +1,9 @@
 """Explains a workload of any kind through the gangs that it owns, directly or through other objects.
 
-An InferencePool owns no pods, and stands for the replicas that it selects.
+An InferencePool owns no pods, and stands for the replicas that it selects. Labels can also name a unit of serving.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 import msgspec
@@ -12,9 +12,10 @@ from scheduler.common.apiserver import paths
 from scheduler.controller.lifecycle import tracked_gangs
 from scheduler.controller.messages import workload_names
 from scheduler.controller.writer import inference_pools
-from scheduler.endpoints.explain import answer_types, explain_gangs
+from scheduler.endpoints.explain import answer_types, explain_gangs, explain_units
 from scheduler.endpoints.explain.queue import podless_gangs
 from scheduler.inputs.cluster import caches
+from scheduler.inputs.node_rules import served_pools
 from scheduler.inputs.objects import kueue, pods
 from scheduler.inputs.workloads import identities, observed_gangs, operators, owner_chains, services, well_known
 
@@ -23,6 +24,16 @@ ANY = ("gang", "gangplacement")
 
 BUILT_IN = {"Pod": "v1", "Deployment": "apps/v1", "StatefulSet": "apps/v1"}
 """The API versions of the kinds that have gangs, but no operator."""
+
+
+SHORT_NAMES = {
+    "dset": "disaggregatedset",
+    "disaggset": "disaggregatedset",
+    "dgd": "dynamographdeployment",
+    "llmisvc": "llminferenceservice",
+    "infpool": "inferencepool",
+}
+"""The short names of the kinds that name a unit of serving. The plugin asks the API server for those of other kinds."""
 
 
 class Wanted(NamedTuple):
@@ -50,7 +61,8 @@ def wanted(cache: caches.ClusterCache, namespace: str, kind: str, name: str) -> 
     """Read ``KIND[[.VERSION].GROUP]``. Known kinds may be in the plural. A Kueue Workload stands for its job."""
     word, _, group = kind.lower().partition(".")
     known = (*operators.registry().gangs, *services.SERVICE_KINDS_BY_STORE.values(), inference_pools.KIND)
-    word = next((each for each in (*ANY, *map(str.lower, known)) if word == f"{each}s"), word)
+    known += tuple(row.kind for row in served_pools.UNITS)
+    word = next((each for each in (*ANY, *map(str.lower, known)) if word == f"{each}s"), SHORT_NAMES.get(word, word))
     queued = cache.store[kueue.WORKLOADS].get((namespace, name)) if word == well_known.WORKLOAD.lower() else None
     if queued and queued.owner.kind:
         return Wanted(namespace, queued.owner.kind.lower(), "", queued.owner.name)
@@ -72,7 +84,17 @@ def explain(explainer: explain_gangs.Explain, asked: Wanted, most: int) -> Calla
     nodes = explainer.node_names()
     parts = [_part(explainer, each.gang, states[each.gang.key], nodes) for each in found[:most]]
     whole = answer_types.Workload(kind=found[0].owner.kind, name=asked.name, total=len(found), gangs=parts)
-    return lambda: msgspec.structs.replace(first(), workload=whole)
+    units = explain_units.describe(explainer, (each.gang for each in found))
+    return lambda: msgspec.structs.replace(first(), workload=whole, units=units)
+
+
+def explain_gang(
+    explainer: explain_gangs.Explain, namespace: str, kind: str, name: str
+) -> Callable[[], answer_types.Gang]:
+    """Return the job of `Explain.gang`, whose answer also has the gang's unit of serving."""
+    job, gang = explainer.gang(namespace, kind, name), explainer.find(namespace, kind, name)
+    units = explain_units.describe(explainer, [gang] if gang else [])
+    return lambda: msgspec.structs.replace(job(), units=units)
 
 
 def gang_owner(cache: caches.ClusterCache, asked: Wanted) -> tuple[str, str]:
@@ -112,7 +134,7 @@ def _owned(explainer: explain_gangs.Explain, asked: Wanted) -> list[_Owned]:
     if asked.kind not in ANY and asked.matches(pool):
         selected = {pod.uid for pod in inference_pools.members(cache, namespace, asked.name)}
         replicas = (gang for gang in here.values() if any(each.pod.uid in selected for each in gang.workload.members))
-        return [_Owned(gang, pool) for gang in replicas]
+        return [_Owned(gang, pool) for gang in replicas] or _named_by_labels(asked, here.values())
 
     def lowest(*owners: pods.Owner) -> pods.Owner | None:
         above = (each for owner in owners for each in owner_chains.controllers(cache.gangs.objects, namespace, owner))
@@ -128,7 +150,13 @@ def _owned(explainer: explain_gangs.Explain, asked: Wanted) -> list[_Owned]:
         owners = _direct_owners(cache, gang.workload)
         if suspended.isdisjoint((each.kind, each.name) for each in owners) and (owner := lowest(*owners)):
             found[key] = _Owned(gang, owner)
-    return list(found.values())
+    return list(found.values()) or _named_by_labels(asked, here.values())
+
+
+def _named_by_labels(asked: Wanted, here: Iterable[tracked_gangs.TrackedGang]) -> list[_Owned]:
+    """List the replicas whose labels name the object. Muster does not watch all objects between it and its pods."""
+    named = ((gang, next(filter(asked.matches, explain_units.named_by_labels(gang.workload)), None)) for gang in here)
+    return [_Owned(gang, owner) for gang, owner in named if owner]
 
 
 def _direct_owners(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) -> list[pods.Owner]:

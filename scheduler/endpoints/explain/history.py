@@ -213,7 +213,8 @@ def _words(effect: effects.Effect) -> str | Callable[[callers.Caller], str]:
             is_own = own.rejection(rejection) == rejection and not rejection.message_argument_of_cause("Note", "text")
             return refusal_messages.text(rejection) if is_own else functools.partial(_refused, rejection)
         case effects.Evict(_, placement, reason, _, lost_gpu_s, spared):
-            why = gang_messages.why_evicted(reason, lost_gpu_s, spared)
+            was_chosen = not (effect.by and effect.by.lost_stages)
+            why = gang_messages.why_evicted(reason, lost_gpu_s if was_chosen else 0, spared)
             if reason is effects.Eviction.RESERVED:
                 return functools.partial(_for_reservation, why, effect.detail, _describe_devices(placement), effect.by)
             return functools.partial(
@@ -239,8 +240,7 @@ def _refused(rejection: reasons.Rejection, caller: callers.Caller) -> str:
 def _for_whom(text: str, by: effects.Claimant | None, caller: callers.Caller) -> str:
     if by is None or caller.knows(by):
         return text + gang_messages.for_whom(by)
-    exchange = f", because {gang_messages.EXCHANGED.format(tenant='its tenant')}" if by.in_exchange else ""
-    return f"{text}; evicted for {caller.claimant(by)}{exchange}"
+    return f"{text}; evicted for {caller.claimant(by)}{gang_messages.why_this_victim(by)}"
 
 
 def _notice(reason: effects.Eviction, left_s: float, by: effects.Claimant | None, caller: callers.Caller) -> str:

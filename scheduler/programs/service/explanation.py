@@ -310,7 +310,7 @@ class Explainer:
             return await self._slow.run(job)
         kind, name = explain_workloads.gang_owner(explainer.loop.cache, wanted)
         try:
-            job = explainer.gang(wanted.namespace, kind, name)
+            job = explain_workloads.explain_gang(explainer, wanted.namespace, kind, name)
         except problems.NotFound as error:
             if not explain_workloads.defines_gangs(kind):
                 raise

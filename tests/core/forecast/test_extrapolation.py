@@ -6,6 +6,7 @@ import pytest
 
 from scheduler.core.forecast import extrapolation, past_gangs, queue_simulations, start_times
 from scheduler.core.gang import events, queue_config
+from scheduler.core.model import gangs
 from tests.support.small_core import core, gang
 
 
@@ -33,6 +34,20 @@ def test_small_gangs_overtake_unless_the_queue_forbids_it(mode, first):
 def test_a_gang_that_a_service_blocks_gets_no_start():
     queue = gang("service", 1), gang("job", 5, expected_s=1000.0), gang("blocked", 6), gang("next", 5)
     assert dict(extrapolation.extrapolate_start_times(future(*queue), 0.5)) == {"next": 1000.0}
+
+
+def test_the_replicas_of_a_unit_start_as_in_the_simulation():
+    def replica(stage, number):
+        service = gangs.ServiceName("ml", "Deployment", stage)
+        own = gangs.Replica("InferencePool ml/chat", stage, service=service, awaits=("decode", "prefill"))
+        return gang(f"{stage}{number}", 1, replica=own, serves=True)
+
+    queue = [gang(f"runs{n}", 1, expected_s=1000.0 * (n + 1)) for n in range(6)]
+    queue += replica("prefill", 0), replica("prefill", 1), replica("decode", 0)
+    exact = {name: time for time, name in future(*queue).simulate_gang_starts()}
+    assert exact == {"prefill0": 2000.0, "decode0": 2000.0, "prefill1": 3000.0}
+    assert dict(extrapolation.extrapolate_start_times(future(*queue), 0.0)) == exact
+    assert dict(extrapolation.extrapolate_start_times(future(*queue), 1.0))["prefill1"] >= 2000.0
 
 
 def test_a_gang_that_is_overtaken_for_ever_gets_no_start():

@@ -14,7 +14,7 @@ from scheduler.controller.messages import link_messages
 from scheduler.core.model import nodes
 from scheduler.core.model.machine_models import catalog
 from scheduler.core.model.resource_slices import node_slices
-from scheduler.endpoints.explain import explain_links
+from scheduler.endpoints.explain import explain_links, unit_links
 from tests.support import live
 from tests.support import vendor_clusters as vendors
 from tests.support.cluster_nodes import SLICES
@@ -190,3 +190,30 @@ async def test_a_node_that_has_lost_a_gpu_is_named_if_the_gang_would_fit_with_it
         await home.start()
         event = await submit(home, *plugin_gang(pods, 8))
         assert ("node short has only" in event, "request fewer GPUs" in event) == (is_named, not is_named)
+
+
+@pytest.mark.parametrize(
+    ("racks", "gpus", "more", "expected", "words"),
+    [
+        (("", ""), 4, {}, ("node", "network"), "separate pods cannot use the NVLinks of their node"),
+        (("", ""), 8, {"limits": {"rdma/ib": "1"}}, ("cluster", "rdma"), "spread across 2 nodes"),
+        (("", ""), 8, {"limits": {"example.com/dongle": "1"}}, ("cluster", "unknown"), "cannot tell"),
+        (("rack.1", "rack.1"), 4, {"spec": CLAIM}, ("nvlink-domain", "nvlink"), "across 2 nodes"),
+        (("rack.1", "rack.1"), 4, {}, ("nvlink-domain", "network"), "no IMEX channel"),
+        (("rack.1", "rack.2"), 4, {"spec": CLAIM}, ("cluster", "network"), "spread across 2"),
+    ],
+    ids=["node", "rdma", "unknown", "channel", "no-channel", "racks"],
+)
+async def test_the_link_between_two_roles(tmp_path, racks, gpus, more, expected, words):
+    async with vendors.cluster(tmp_path, CHANNELS) as home:
+        await home.create(vendors.template(TEMPLATE, vendors.request("channel", CHANNELS)))
+        for name, rack in zip("ab", racks, strict=True):
+            await add_plugin_node(home, name, GB200 if rack else H100, 4 if rack else 8, rack)
+        await home.start()
+        for pod in plugin_gang(2, gpus, **more):
+            await submit(home, pod | {"metadata": {"name": pod["metadata"]["name"]}})
+        loop = home.scheduler.loop
+        prefill, decode = loop.tracked.values()
+        [link] = unit_links.between_roles(loop, {"prefill": [prefill], "decode": [decode]})
+        assert (link.level, link.transport) == expected
+        assert words in link.text

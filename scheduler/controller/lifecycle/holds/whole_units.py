@@ -36,7 +36,7 @@ OBJECT_TIMEOUT_S = 3.0
 COUNTERPARTS = {"prefill": "decode", "decode": "prefill"}
 
 
-class _Part(NamedTuple):
+class Part(NamedTuple):
     """One service of a unit, its stage, and its pods that are not terminating."""
 
     service: services.Service
@@ -50,7 +50,7 @@ def describe_unit(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: 
     if asked is None or asked.replica is None or (unit := serving_units.unit_of(asked)) is None:
         return None
     replica, own = asked.replica, [member.pod for member in workload.members]
-    parts = list(_parts_of_unit(ctx, workload.identity.namespace, replica))
+    parts = list(parts_of_unit(ctx, workload.identity.namespace, replica))
     label = _shared_label(ctx, own[0], [part for part in parts if part.stage != replica.stage])
     is_level = assigned_domains.is_level(label, ctx.compiled.topology, ctx.compiled.spellings)
     exists = node_constraints.NodeConstraints((node_constraints.Requirement(label, "Exists"),))
@@ -76,7 +76,7 @@ def describe_unit(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: 
 
 
 def _awaited_stages(
-    ctx: Context, asked: gangs.Gang, oldest: str, parts: Sequence[_Part]
+    ctx: Context, asked: gangs.Gang, oldest: str, parts: Sequence[Part]
 ) -> tuple[tuple[str, ...], float]:
     """Return the other stages without which a replica does not start, and in how many seconds to look again.
 
@@ -102,7 +102,7 @@ def _awaited_stages(
     return tuple(sorted(expected | ready)), recheck_s
 
 
-def _parts_of_unit(ctx: Context, namespace: str, replica: gangs.Replica) -> Iterator[_Part]:
+def parts_of_unit(ctx: Context, namespace: str, replica: gangs.Replica) -> Iterator[Part]:
     """Yield the services of a replica's unit, also those without pods. One Deployment can hold several revisions."""
 
     def stage_in_unit(members: Sequence[pods.Pod], service: services.Service) -> str:
@@ -117,12 +117,12 @@ def _parts_of_unit(ctx: Context, namespace: str, replica: gangs.Replica) -> Iter
             continue
         stages = [(stage, each) for each in service.replicas if (stage := stage_in_unit(each.members, service))]
         if stages:
-            yield _Part(service, stages[0][0], [pod for _, each in stages for pod in each.members])
+            yield Part(service, stages[0][0], [pod for _, each in stages for pod in each.members])
         elif templates and (stage := stage_in_unit(templates, service)):
-            yield _Part(service, stage, ())
+            yield Part(service, stage, ())
 
 
-def _wants_replicas(part: _Part) -> bool:
+def _wants_replicas(part: Part) -> bool:
     return bool(part.service.spec.intended if part.service.spec else part.members)
 
 
@@ -146,7 +146,7 @@ def _needs_running_pod(ctx: Context, members: Sequence[pods.Pod]) -> bool:
     )
 
 
-def _shared_label(ctx: Context, own: pods.Pod, others: Sequence[_Part]) -> str:
+def _shared_label(ctx: Context, own: pods.Pod, others: Sequence[Part]) -> str:
     """Return the topology key of a required affinity term that a pod and those of the other stages have to each other."""
     partners = [part.members[0] for part in others if part.members]
     for term in (term for term in own.affinity if partners and not term.apart):

@@ -7,7 +7,7 @@ from dataclasses import replace
 from scheduler.core.model import claims, nodes, plugin_resources
 from scheduler.core.placement import placements
 from scheduler.core.placement.links import link_access
-from scheduler.core.snapshot import topologies
+from scheduler.core.snapshot import snapshots, topologies
 from scheduler.inputs.claims import claim_drivers, needs, pod_requests
 from scheduler.inputs.cluster import caches
 from scheduler.inputs.objects import device_classes, pods
@@ -26,17 +26,33 @@ def of_gang(
     workload: observed_gangs.ObservedGang,
     placement: placements.Placement,
 ) -> link_access.Access:
-    """Return which links a placed gang can use. One pod stands for its role, and a role without pods sets no limit."""
+    """Return which links a placed gang can use."""
+    return link_access.find_limits(fleet, of_pods(cache, fleet, workload, placement))
+
+
+def of_pods(
+    cache: caches.ClusterCache,
+    fleet: topologies.Topology,
+    workload: observed_gangs.ObservedGang,
+    placement: placements.Placement,
+    has_peers: bool = False,
+) -> list[tuple[snapshots.Grant, link_access.PodAccess]]:
+    """List what each pod with GPUs has. One pod stands for its role, and a role without pods sets no limit.
+
+    With `has_peers`, the pods also communicate with those of other gangs.
+    """
     placed = [(role.name, grant) for _, role, grant in placement.members() if grant.mask]
     examples = {member.role: member.pod for member in workload.members}
-    by_role = {role: _of_pod(cache, examples[role], len(placed) > 1) for role in dict(placed) if role in examples}
+    by_role = {
+        role: _of_pod(cache, examples[role], has_peers or len(placed) > 1) for role in dict(placed) if role in examples
+    }
     found = []
     for role, grant in placed:
         access = by_role.get(role, link_access.PodAccess(may_have_nics=True, has_channel=True))
         if _gives_channel(cache, fleet.nodes[grant.node]):
             access = replace(access, has_channel=True)
         found.append((grant, access))
-    return link_access.find_limits(fleet, found)
+    return found
 
 
 def _gives_channel(cache: caches.ClusterCache, node: nodes.NodeTopology) -> bool:

@@ -47,7 +47,7 @@ def _add_reserved_nodes_cause(probe: probes.PlacementProbe, refusal: Rejection) 
     The scheduling pass does so itself only in the ``quick`` queue mode.
     """
     own, others_first = (
-        probe.machine.reservations.with_purpose(Purpose.STARVING).get(refusal.gang),
+        probe.machine.reservations.with_purpose(Purpose.STARVING).get(probe.gang.name),
         Cause("HigherPriorityFirst"),
     )
     if own is None or not own.nodes or others_first in refusal.causes:
@@ -100,7 +100,7 @@ PERMANENT_REJECTION_STEPS: tuple[Step[probes.PlacementProbe], ...] = (
 
 def refine_waiting_reason(machine: decision_machine.MachineView, refusal: Rejection) -> Rejection:
     """Refine a waiting gang's rejection with the precise reason and causes that block it."""
-    entry = machine.queue.waiting.get(refusal.gang)
+    entry = machine.queue.find_deciding_entry(refusal.gang)
     steps = TOPOLOGY_STEPS if refusal.reason in LEADER_DOMAIN_REASONS else CAPACITY_STEPS
     if refusal.message_argument_of_cause(
         "Companions", "count"
@@ -112,10 +112,8 @@ def refine_waiting_reason(machine: decision_machine.MachineView, refusal: Reject
         steps = ()
     if entry is None:
         return refusal
-    entry = machine.queue.entry_tried_for(entry)
-    probe = probes.PlacementProbe(machine, entry.gang, entry)
     return _apply_refinement_steps(
-        probe,
+        probes.PlacementProbe(machine, entry.gang, entry),
         refusal,
         (
             (ALL_REASONS, _name_daemons_or_volumes_as_cause),
@@ -154,6 +152,8 @@ def refine_rejection_in_effect(
     if not isinstance(effect, effects.Wait | effects.Reject):
         return effect
     gang, refusal = effect.gang, effect.rejection
+    if refusal.is_about_unit and gang.name not in machine.queue.waiting:
+        return effect  # The joint gang has started or was rejected, and one replica does not stand for it.
     if isinstance(effect, effects.Reject):
         refusal = refine_permanent_rejection(machine, gang, refusal)
     elif isinstance(event, events.GangChanged) and event.gang == gang and gang.name in machine.placed_gangs:
@@ -184,7 +184,8 @@ def _apply_refinement_steps[P: probes.PlacementProbe](
     """
     if refusal.message_argument_of_cause("NotLentBy", "tenants"):  # The steps look at the nodes, where the gang fits.
         return refusal
+    refined = refusal
     for among, step in steps:
-        if refusal.reason in among:
-            refusal = step(probe, refusal)
-    return refusal
+        if refined.reason in among:
+            refined = step(probe, refined)
+    return refined.with_subject_of(refusal)

@@ -60,14 +60,21 @@ def explain_rejection_with_remedies(
 ) -> Verdict:
     """Return the reason and the remedies to show to users for a waiting, rejected or growing gang.
 
-    `refusal` is the rejection from `diagnoses`.
+    `refusal` is the rejection from `diagnoses`. If it is about a unit of serving, `gang` is the unit's joint gang.
     """
+    verdict = _explain_rejection(machine, gang, refusal, cluster_autoscales)
+    return replace(verdict, refusal=verdict.refusal.with_subject_of(refusal)) if refusal.is_about_unit else verdict
+
+
+def _explain_rejection(
+    machine: decision_machine.MachineView, gang: gangs.Gang, refusal: Rejection, cluster_autoscales: bool
+) -> Verdict:
     if refusal.message_argument_of_cause("NotLentBy", "tenants"):
         return _VerdictBuilder(machine, gang, refusal, gang.name in machine.placed_gangs).explain_unlent_gpu_shortage(
             refusal
         )
     if refusal.reason is not Reason.QUOTA:
-        waits = machine.ledger.tree.has_tenant_objects and gang.name in machine.queue.waiting
+        waits = machine.ledger.tree.has_tenant_objects and machine.queue.find_deciding_entry(gang.name)
         return _VerdictBuilder(machine, gang, refusal).explain_gpu_shortage(refusal) if waits else Verdict(refusal)
     is_running = gang.name in machine.placed_gangs
     new = _unallocated_pods_as_gang(machine.placed_gangs[gang.name], gang) if is_running else gang
@@ -100,7 +107,8 @@ class VerdictCache:
         cluster_autoscales: bool = False,
     ) -> Verdict:
         """Return a gang's reason and remedies for users, reusing an equivalent gang's verdict if possible."""
-        entry = machine.queue.waiting.get(gang.name)
+        entry = machine.queue.find_deciding_entry(gang.name)
+        gang = entry.gang if entry and entry.joint else gang
         if (
             entry is None
             or not machine.ledger.quotas
@@ -123,14 +131,12 @@ class VerdictCache:
 
         Any other effect is returned unchanged.
         """
-        if isinstance(effect, effects.Wait | effects.Reject) and effect.rejection.reason is Reason.QUOTA:
-            return replace(
-                effect,
-                rejection=self.get_or_compute_verdict(
-                    machine, effect.gang, effect.rejection, cluster_autoscales
-                ).refusal,
-            )
-        return effect
+        if not isinstance(effect, effects.Wait | effects.Reject) or effect.rejection.reason is not Reason.QUOTA:
+            return effect
+        if effect.rejection.is_about_unit and effect.gang.name not in machine.queue.waiting:
+            return effect  # The joint gang has started or was rejected, and one replica does not stand for it.
+        verdict = self.get_or_compute_verdict(machine, effect.gang, effect.rejection, cluster_autoscales)
+        return replace(effect, rejection=verdict.refusal)
 
     def clear_if_outdated(self, machine: decision_machine.MachineView) -> None:
         """Clear the cache if capacity or quota usage has changed, if the cache is full, or if no gang is waiting."""

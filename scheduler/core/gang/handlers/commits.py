@@ -89,7 +89,8 @@ def _preempt_victims(state: machine_state.MachineState, proposal: Proposal) -> N
         if name in state.outbox.started:
             _withdraw_start_and_requeue(state, name)
             continue
-        placed, by = state.placed_gangs[name], effects.Claimant(gang.name, gang.tenant, in_exchange=name in exchanged)
+        placed = state.placed_gangs[name]
+        by = effects.Claimant(gang.name, gang.tenant, name in exchanged, proposal.lost_stages.get(name, ()))
         state.preempt_or_shrink(
             placed, keeps, context.eviction_reason_for_victim(placed.gang, gang, reason), state.now, why[name], by
         )

@@ -497,6 +497,12 @@ class Queue:
         """Return the joint gang's entry that a held replica waits for, or else `entry`."""
         return self.waiting.get(entry.hold.joint, entry) if entry.hold else entry
 
+    def find_deciding_entry(self, name: str) -> QueueEntry | None:
+        """Return the entry whose turn a gang waits for: its own, or its unit's. None if it has no position."""
+        entry = self.waiting.get(name)
+        entry = entry and self.entry_tried_for(entry)
+        return None if entry is None or entry.hold else entry
+
     def _remove_from_order_and_indexes(self, entry: QueueEntry) -> None:
         entry.has_left_queue = True
         self.sweeps.adjust_waiting_count(entry.gang, -1)

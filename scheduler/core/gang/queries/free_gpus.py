@@ -122,6 +122,10 @@ def _generate_idle_groups(
                 gang=gang,
                 needed=_minimum_gpus(gang),
             )
+    # Replicas whose unit of serving lacks another role are in no request group. One of each role stands for the others.
+    held = (each.gang for each in state.queue.held_entries() if not state.queue.find_deciding_entry(each.gang.name))
+    for gang in {gang.replica: gang for gang in held}.values():
+        yield IdleGpuGroup(IdleReason.OTHER, remaining_gpus * _nodes_with_suitable_free_gpu(state, gang), gang=gang)
     yield IdleGpuGroup(IdleReason.UNWANTED, remaining_gpus.copy())
 
 

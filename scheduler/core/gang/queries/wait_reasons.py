@@ -7,6 +7,7 @@ from scheduler.core.gang import state_views
 from scheduler.core.gang.parts import queues
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.queries import demands, exclusions, placing
+from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import causes, gangs, reasons, serving_units
 from scheduler.core.model.causes import Cause
 from scheduler.core.snapshot import node_masks
@@ -71,8 +72,14 @@ def add_gang_specific_causes(
 def joint_start_cause(joint: serving_units.JointGang) -> Cause:
     """Return the cause which says that a rejection is about one replica of each of several stages."""
     assert joint.gang.replica is not None
-    stages = tuple(map(serving_units.stage_of, joint.replicas))
-    return Cause.from_facts("UnitStartsWhole", unit=joint.gang.replica.unit_name, roles=stages)
+    return Cause.from_facts(
+        "UnitStartsWhole",
+        unit=joint.gang.replica.unit_name,
+        roles=tuple(sorted(map(serving_units.stage_of, joint.replicas))),
+        replicas=tuple(each.name for each in joint.replicas),
+        milli=quotas.requested_gpu_milli(joint.gang),
+        level=joint.gang.constraint.required,
+    )
 
 
 def advance_reservation_causes(state: state_views.StateView, gang: gangs.Gang) -> Iterator[Cause]:

@@ -1,7 +1,7 @@
 """A decision that is not carried out yet. An offer or a what-if is a proposal that is never committed."""
 
 import enum
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from scheduler.core.gang import effects
@@ -48,6 +48,8 @@ class Proposal:
         Whether the gang evicts although pending pods may take the freed devices; see `competing_pods`.
     later_moves : tuple of str, or None
         Set if only the `moves` happen now, and the gang keeps waiting. It names the replicas that are to follow.
+    lost_stages : mapping of gang name to tuple of str
+        For the victims that go only because their unit of serving loses the last replica of other stages: those stages.
     """
 
     strategy: Strategy
@@ -61,6 +63,7 @@ class Proposal:
     moves: Sequence[defragmentation.Move] = ()
     ignores_competitors: bool = False
     later_moves: tuple[str, ...] | None = None
+    lost_stages: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     _exchanged: set[str] | None = field(default=None, init=False, repr=False)
 
     @property

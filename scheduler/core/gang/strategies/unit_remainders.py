@@ -20,12 +20,17 @@ def add_useless_replicas_to_victims(state: StateView, proposal: Proposal) -> Pro
     A replica stays if the preemptor has no right to it, or if its eviction would violate a disruption budget.
     """
     for unit in dict.fromkeys(filter(None, (serving_units.unit_of(each.gang) for each in proposal.victims))):
-        if more := _find_further_victims(state, proposal, unit):
-            proposal = replace(proposal, victims=[*proposal.victims, *more])
+        more, stages = _find_further_victims(state, proposal, unit)
+        if more:
+            lost = {**proposal.lost_stages, **{each.gang.name: stages for each in more}}
+            proposal = replace(proposal, victims=[*proposal.victims, *more], lost_stages=lost)
     return proposal
 
 
-def _find_further_victims(state: StateView, proposal: Proposal, unit: serving_units.UnitKey) -> list[CandidateVictim]:
+def _find_further_victims(
+    state: StateView, proposal: Proposal, unit: serving_units.UnitKey
+) -> tuple[list[CandidateVictim], tuple[str, ...]]:
+    """Return the further victims in a unit, and the stages whose last replicas the proposal evicts."""
     evicted = {each.gang.name for each in proposal.victims if not each.kept_ranks}
     members = [each.gang for each in state.placed_gangs.of_unit(unit) if not each.is_terminating]
     replicas = [gang for gang in members if not any(name in state.placed_gangs for name in gang.parents)]
@@ -37,7 +42,7 @@ def _find_further_victims(state: StateView, proposal: Proposal, unit: serving_un
     kept = {serving_units.stage_of(each): each for each in reversed(intact)}
     lost = {stage: each for each in replicas if (stage := serving_units.stage_of(each)) not in kept}
     if not (lost and kept):
-        return []
+        return [], ()
     context = demands.build_eviction_context(state, proposal.demand)
     own = rights.PreemptionRights(proposal.request, context)
 
@@ -52,8 +57,8 @@ def _find_further_victims(state: StateView, proposal: Proposal, unit: serving_un
     for spare in ([], *as_victims([each for each in reversed(intact) if each not in kept.values()])):
         further += spare
         if _can_restart(state, proposal, further, [*lost.values()]):
-            return further
-    return [*further, *(victim for victims in as_victims([*kept.values()]) for victim in victims)]
+            return further, tuple(lost)
+    return [*further, *(victim for victims in as_victims([*kept.values()]) for victim in victims)], tuple(lost)
 
 
 def _can_restart(

@@ -36,6 +36,7 @@ export function gang(answer, room, colourOf) {
       "Blocked by": line.state === "Waiting" ? element("span", { id: "room" }, roomText(room)) : "",
       "Pods": line.state === "Ended" ? "" : `${line.placed} of ${line.wanted} placed${terminating ? `, ${terminating} terminating` : ""}`,
       "Requests": answer.roles.map((role) => `${count(role.count, "pod")}${role.name === "pods" ? "" : ` of role ${role.name}`}${role.asks && `, ${role.count > 1 ? "each " : ""}with ${role.asks}`}`).join("; "),
+      "Unit of serving": line.unit && `${line.unit} (role: ${line.unitRole})`,
       "Tenant": line.tenant && `${line.tenant}, priority ${line.priority}`,
       "Domain": line.domain && place(line.level, line.domain),
       "Next best": answer.compared.slice(1).filter((each) => each.terms.length).map((each) => place(each.level, each.domain)).join(", "),

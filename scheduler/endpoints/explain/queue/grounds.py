@@ -65,10 +65,11 @@ def _source(history: run_times.RunTimes, gang: gangs.Gang, ran_s: float) -> tupl
 
 def position(state: state_views.StateView, key: str, now: float) -> Callable[[], answer_types.QueuePosition | None]:
     """Return a callable, safe to run in another thread, that explains a gang's position. None means that it has none."""
-    entry = state.queue.waiting.get(key)
+    entry = state.queue.find_deciding_entry(key)
     if entry is None:
         return lambda: None
-    positions, total = queue_positions.compute_queue_positions(state, now), len(state.queue.waiting)
+    positions = queue_positions.compute_queue_positions(state, now)
+    total = len(state.queue.waiting) - sum(1 for _ in state.queue.held_entries())
     has_quotas, is_covered = bool(state.ledger.quotas), state.ledger.is_entitled_to_nominal_quota(entry.gang)
     order = (
         "because of an earlier deadline, a larger size or reserved nodes"
@@ -78,7 +79,7 @@ def position(state: state_views.StateView, key: str, now: float) -> Callable[[],
     rules = [*_own_rules(state, entry, now), OVERTAKING[state.config.mode_rules.overtaking]]
 
     def explained() -> answer_types.QueuePosition:
-        own = next(each for each in positions if each.name == key)
+        own = next(each for each in positions if each.name == entry.gang.name)
         quota = [_quota(own.borrows, is_covered)] if has_quotas else []
         return answer_types.QueuePosition(position=own.number, total=total, why=[*_ahead(own, order), *quota, *rules])
 
@@ -105,6 +106,8 @@ def _quota(borrows: bool, is_covered: bool) -> str:
 
 
 def _own_rules(state: state_views.StateView, entry: queues.QueueEntry, now: float) -> Iterator[str]:
+    if entry.joint:
+        yield "it shares this position with the other replicas of its unit, whose roles must start together"
     if (own := entry.gang.own_priority) is not None:
         yield f"an administrator has changed its priority from {own} to {entry.gang.priority}"
     if entry.priority_deadline < entry.deadline and entry.gang.priority > state.queue.lowest_priority():

@@ -136,7 +136,8 @@ class Listing:
                 started = machine.placed_gangs[gang.key].started_at if gang.key in machine.placed_gangs else 0.0
                 running[gang.key] = _item(gang.workload, state, started, row)
             else:
-                position = positions.get(gang.key) if gang.key in machine.queue.waiting else None
+                entry = machine.queue.find_deciding_entry(gang.key)
+                position = positions.get(entry.gang.name) if entry else None
                 waiting[gang.key] = _item(gang.workload, state, position or len(positions) + 1, row, position)
         async for key in _paced(podless.keys() - waiting.keys() - running.keys()):
             each = podless[key]

@@ -3,12 +3,13 @@
 import itertools
 import math
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 
 from scheduler.core.gang import decision_machine
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.preemption import eviction_offers
+from scheduler.core.model import gangs, serving_units
 from scheduler.programs.service.loop import status_refreshes
 
 LOOKED = 16
@@ -56,7 +57,7 @@ class OfferSearch:
         """Return the time of the next search for helpful preemptions or moves, or status refresh, or infinity."""
         first = max(self._free_at, min((at for _, at in self._waiting(core)), default=math.inf))
         news = self._behind.outdated or self._announced_fleet != _fleet(core)
-        return min(first, self._next_at) if news and len(core.queue.waiting) > LOOKED else first
+        return min(first, self._next_at) if news and _has_unsearched_gangs(core) else first
 
     def turn(
         self, core: decision_machine.MachineView, now: float
@@ -71,7 +72,9 @@ class OfferSearch:
             del self._asked[name]
             if self.standing.pop(name, None):
                 self._announced_fleet = -1  # its status still has the offer
-        yield from ((name, self.standing.get(name)) for name in self._next_behind(core, first, now))
+        for name in self._next_behind(core, first, now):
+            entry = core.queue.find_deciding_entry(name)
+            yield name, self.standing.get(entry.gang.name) if entry else None
         name, at = min(self._waiting(core), key=lambda pair: pair[1], default=("", math.inf))
         if now < max(at, self._free_at):
             return
@@ -87,11 +90,11 @@ class OfferSearch:
 
     def _next_behind(self, core: decision_machine.MachineView, first: set[str], now: float) -> Iterator[str]:
         """Yield the next batch of gangs whose wait reason needs a refresh. The `first` get it with their search."""
-        if now < self._next_at and len(core.queue.waiting) > LOOKED:
+        if now < self._next_at and _has_unsearched_gangs(core):
             return
         self._behind.update(core.queue, self._announced_fleet != _fleet(core), now)
         self._announced_fleet = _fleet(core)
-        if self._behind.outdated and len(core.queue.waiting) > LOOKED:
+        if self._behind.outdated and _has_unsearched_gangs(core):
             # A batch that a long iteration has delayed makes up for some of that.
             span_s, end = BEHIND_S + min(now - self._next_at, BEHIND_S), self.clock() + BATCH_S
             self._next_at = now + BEHIND_S
@@ -105,6 +108,13 @@ class OfferSearch:
     ) -> None:
         """Spare equal gangs their refresh, after that of the gang `name` has changed nothing."""
         self._behind.confirm_equals(core, name, shown, now)
+
+    def follow_units(self, core: decision_machine.MachineView, changed: Iterable[gangs.Gang]) -> None:
+        """Refresh the replicas that wait for others of their unit, after the status of the `changed` gangs has changed."""
+        queue = core.queue
+        awaited = (gang for gang in changed if not ((entry := queue.waiting.get(gang.name)) and entry.hold))
+        for unit in set(filter(None, map(serving_units.unit_of, awaited))) if queue.units else ():
+            self._behind.outdated.update(name for name in queue.units.get(unit, ()) if queue.waiting[name].hold)
 
     def pause(self, now: float) -> None:
         """Suspend for `GAP_S` the searches for preemptions or moves that would start a waiting gang."""
@@ -144,6 +154,11 @@ class ImmediateSearch:
         offer = core.propose_evictions_to_start_gang(name, now)
         self._free_at = max(self._free_at, now) + SHARE * (self.clock() - began)
         return offer
+
+
+def _has_unsearched_gangs(core: decision_machine.MachineView) -> bool:
+    """Return whether some waiting gangs get no search, because they are far back or wait for others of their unit."""
+    return len(core.queue.waiting) > LOOKED or any(core.queue.held_entries())
 
 
 def _first(core: decision_machine.MachineView) -> str:

@@ -680,7 +680,9 @@ class ControlLoop:
     def _show_again(self, now: float) -> None:
         """Update the PodScheduled conditions for the gangs whose status message changed in this iteration."""
         changed = self.executor.reports.take_changed()
-        for gang in (self.tracked[key] for key in sorted(changed) if key in self.tracked):
+        tracked = [self.tracked[key] for key in sorted(changed) if key in self.tracked]
+        self.offer_search.follow_units(self.machine, filter(None, (gang.workload.gang for gang in tracked)))
+        for gang in tracked:
             if not gang.workload.evicted:
                 self.core.run(node_shortages.update_conditions(self.core, gang, now), now)
 

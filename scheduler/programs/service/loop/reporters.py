@@ -16,6 +16,7 @@ from scheduler.controller.messages import (
     reservation_answer,
     scale_up_messages,
     tracked_causes,
+    unit_messages,
     wait_summaries,
     waits,
 )
@@ -53,10 +54,10 @@ class Reporter:
     idle: dict[str, tuple[snapshots.Grant, ...]] = field(default_factory=dict, init=False)
     _verdicts: verdicts.VerdictCache = field(default_factory=verdicts.VerdictCache, init=False)
 
-    def verdict(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> verdicts.Verdict:
+    def _verdict(self, workload: observed_gangs.ObservedGang, refusal: reasons.Rejection) -> verdicts.Verdict:
         """Return what users are told about a gang that the decision machine has refused."""
         entry = self.ctx.machine.queue.waiting.get(refusal.gang)
-        if (asked := entry.gang if entry else gang.workload.gang) is None:
+        if (asked := entry.gang if entry else workload.gang) is None:
             return verdicts.Verdict(refusal)
         return self._verdicts.get_or_compute_verdict(
             self.ctx.machine, asked, refusal, bool(self.ctx.cache.admission.autoscaler)
@@ -125,7 +126,10 @@ class Reporter:
         offer: eviction_offers.EvictionOffer | None = None,
     ) -> wait_summaries.Summary:
         """Find all causes that keep the gang waiting, and summarize them."""
+        refusal = unit_messages.explain_lacking_roles(self.ctx, gang, refusal, self._own_wait)
         wait, audience = self._circumstances(gang, refusal), self.audience(gang)
+        if refusal.message_argument_of_cause("UnitLacksRoles", "roles"):  # Its own request has not been tried.
+            return wait_summaries.summarize(wait, (), audience)
         found = (
             *([tracked_causes.offered(offer, audience)] if offer else []),
             *gang.status.avoided,
@@ -133,6 +137,13 @@ class Reporter:
             *tracked_causes.find(self.ctx, gang, wait),
         )
         return wait_summaries.summarize(wait, found, audience)
+
+    def _own_wait(self, gang: tracked_gangs.TrackedGang) -> tuple[str, str]:
+        """Return the cause and the remedy of a gang's wait. The status of a queued gang may be about to change."""
+        if (refusal := diagnoses.diagnose_why_gang_waits(self.ctx.machine, gang.key)) is None:
+            return gang.status.about.cause, gang.status.about.remedy
+        summary = self.summary(gang, refusal)
+        return summary.cause, summary.remedy
 
     def shown(self, key: str) -> object:
         """Return the facts in a gang's status apart from the gang's own name, for comparison with other gangs."""
@@ -151,13 +162,18 @@ class Reporter:
 
     def _circumstances(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> waits.Wait:
         is_short = gang.plan is not None and gang.count_ranked(gang.workload) < gang.workload.needed
-        verdict = self.verdict(gang, refusal)
+        workload = gang.workload
+        if joint := unit_messages.find_joint_workload(self.ctx, refusal):
+            workload, refusal = joint, replace(refusal, gang=joint.identity.key)
+            if refusal.permanent and joint.gang:
+                refusal = diagnoses.refine_permanent_rejection(self.ctx.machine, joint.gang, refusal)
+        verdict = self._verdict(workload, refusal)
         return waits.Wait(
             cache=self.ctx.cache,
             machine=self.ctx.machine,
             compiled=self.ctx.compiled,
             objects=self.ctx.view.objects,
-            workload=gang.workload,
+            workload=workload,
             refusal=verdict.refusal,
             remedies=verdict.remedies,
             further=verdict.further,

@@ -45,7 +45,7 @@ class StatusRefreshes:
             self._followed = version
             for name in self._refreshed_at.keys() - queue.waiting.keys():
                 del self._refreshed_at[name]
-                self.outdated.discard(name)
+            self.outdated.intersection_update(queue.waiting)
             self._refreshed_at.update(dict.fromkeys(sorted(queue.waiting.keys() - self._refreshed_at.keys()), now))
         if changed:
             self.outdated = set(queue.waiting)
@@ -65,7 +65,7 @@ class StatusRefreshes:
         """
         queue = state.queue
         entry, first = queue.waiting.get(name), next(itertools.islice(queue.entries_in_order(), FRONT, None), None)
-        if entry is None or first is None or entry.attempt_order_key < first.attempt_order_key:
+        if entry is None or entry.hold or first is None or entry.attempt_order_key < first.attempt_order_key:
             return
         owners = filter(None, (queue.waiting.get(each.owner.name) for each in state.reservations))
         end = min((each.key for each in owners if each.key >= entry.key), default=entry.key_at_end_of_priority)

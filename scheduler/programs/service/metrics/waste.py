@@ -74,7 +74,7 @@ class Waste:
 def observed(core: decision_machine.MachineView) -> targets.TargetWorkload:
     """Return the `MAX_ITEMS` most frequent GPU pod requests of the running and waiting gangs, with their counts."""
     roles = [role for gang in core.placed_gangs for role in gang.gang.roles]
-    roles += [role for entry in core.queue.waiting.values() for role in entry.gang.roles]
+    roles += [role for entry in core.queue.waiting.values() for role in entry.submitted_gang.roles]
     workload = targets.build_workload_from_requests((role.request, role.count) for role in roles if role.request.gpus)
     most = sorted(workload.items, key=lambda item: -item.count)[:MAX_ITEMS]
     return targets.TargetWorkload(tuple(most))

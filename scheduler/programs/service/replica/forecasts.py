@@ -114,7 +114,7 @@ class Forecasts(leader_listeners.Listener):
         if not machine.queue.waiting:
             return ()
         waiting = {
-            name: (entry.gang, entry.awaits_new_pods, self._still_waits(name, entry.submission_number))
+            name: (entry.gang, entry.hold, entry.awaits_new_pods, self._still_waits(name, entry.submission_number))
             for name, entry in machine.queue.waiting.items()
         }
         leaving = [

@@ -93,7 +93,7 @@ def _lacking(
     yield from (
         (entry.gang, {})
         for entry in machine.queue.waiting.values()
-        if machine.ledger.is_within_tenant_limits(entry.gang)
+        if not entry.hold and machine.ledger.is_within_tenant_limits(entry.gang)
     )
     for name, short in machine.reservations.with_purpose(Purpose.MISSING_PODS).items():
         if name != holder and name in machine.placed_gangs:
