@@ -9,7 +9,7 @@ from pathlib import Path
 
 import numpy as np
 
-from benchmarks import clock, figure, inputs, large_fleets, million, tuning
+from benchmarks import clock, figure, inputs, large_fleets, million, tuning, virtual_functions
 from scheduler.core.model import gangs, reasons, requests
 from scheduler.core.placement import engine, placements, scorings
 from scheduler.core.placement.pricing import targets
@@ -180,6 +180,8 @@ def measurements(given: Path | None) -> Iterator[tuple[str, figure.Measurement]]
     yield "NumPy decision after one node changed", numpy_changed
     yield "snapshot copy, 5000 x 8", snapshot_copy
     yield "naive against incremental scoring", naive_ratio
+    for name, case in virtual_functions.CASES.items():
+        yield f"256 virtual functions against 16 NICs: {name}", functools.partial(virtual_functions.ratio, case)
     yield "million jobs on 5000 x 8", million.seconds
     yield "million jobs, peak memory", million.peak_gib
     yield "million jobs on 5000 x 8: one in a hundred of an odd size", functools.partial(million.seconds, odd=True)

@@ -221,9 +221,13 @@ async def run(config: config.Config, probe: probes.Probe) -> None:
             is_open = has_claims() or not (await observer.decision()).stands_by
             report_lost_modes = _lost_modes(backend, events)
             if is_open:
-                inventory = await inventories.Inventory.begin(probe, config.node_name, names, reading)
+                inventory = await inventories.Inventory.begin(
+                    probe, config.node_name, names, reading, rail_patterns=observer.rail_patterns
+                )
             else:
-                inventory = inventories.Inventory.undiscovered(probe, config.node_name, names, reading)
+                inventory = inventories.Inventory.undiscovered(
+                    probe, config.node_name, names, reading, observer.rail_patterns
+                )
             report_lost_modes(inventory.published)
             inventory.add_listener(report_lost_modes)
             measured = work.WorkMetrics()

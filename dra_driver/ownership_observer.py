@@ -16,7 +16,7 @@ from dra_driver.claims import allocated_claims
 from scheduler.common.apiserver import client, errors, paths, watch
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.tasks import wait_for_event
-from scheduler.core.model import claims
+from scheduler.core.model import claims, names, nic_networks
 
 FIRST_S = 10.0
 """How long after the start work waits for the first observation before it is refused."""
@@ -91,6 +91,10 @@ class _View:
             unread=next(filter(None, self._unread()), ""),
         )
 
+    def rail_patterns(self) -> tuple[str, ...] | None:
+        node = next(iter(self._nodes.items.values()), None)
+        return None if node is None else nic_networks.parse_rail_patterns(node.annotations.get(names.RAILS, ""))
+
     def user_namespace_claims(self) -> frozenset[tuple[str, str]]:
         pods = (pod for pod in self._pods.items.values() if pod.in_user_namespace)
         return frozenset((pod.namespace, name) for pod in pods for name in pod.claims)
@@ -148,6 +152,7 @@ class Observer:
         self._reported: set[tuple[ownership.Kind, str]] = set()
         self._reported_at = 0.0
         self._publishers: frozenset[str] = frozenset()
+        self._rail_patterns: tuple[str, ...] | None = None
         self._user_namespace_claims: frozenset[tuple[str, str]] = frozenset()
 
     def add_listener(self, changed: Callable[[], None]) -> None:
@@ -161,6 +166,10 @@ class Observer:
     def user_namespace_claims(self) -> frozenset[tuple[str, str]]:
         """Return namespace and name of the claims of pods with ``hostUsers: false``; for any thread."""
         return self._user_namespace_claims
+
+    def rail_patterns(self) -> tuple[str, ...] | None:
+        """Return the administrator's names for the rails, or None while the Node is not known; for any thread."""
+        return self._rail_patterns
 
     async def decision(self) -> ownership.Ownership:
         """Return `current`; just after the start, wait for the first observation."""
@@ -204,6 +213,7 @@ class Observer:
     def _decide(self) -> None:
         before, facts = self.current, self._view.facts()
         self.current, self._publishers = ownership.decide(facts, before, self._clock()), facts.publishers
+        self._rail_patterns = self._view.rail_patterns()
         self._user_namespace_claims = self._view.user_namespace_claims()
         if self.current.known:
             self._observed.set()

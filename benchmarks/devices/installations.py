@@ -9,7 +9,7 @@ from benchmarks.devices.cases import NUMA, Case, Given, Pod
 from scheduler.core.gang import decision_machine, effects, events
 from scheduler.core.model import claims, fabrics, gangs, names, nodes, requests
 from scheduler.core.model.machine_models import catalog
-from scheduler.core.model.resource_slices import fields, node_slices, whole_reader
+from scheduler.core.model.resource_slices import fields, network_reader, node_slices
 from scheduler.core.placement import engine, learned_mixes, placements, scorings
 from scheduler.core.snapshot import snapshots, topologies
 from scheduler.inputs import policies
@@ -54,7 +54,7 @@ def _from_nvidia_and_dranet(real: nodes.NodeTopology) -> nodes.NodeTopology:
         [vendor_slices.resource_slice(vendor_slices.NVIDIA, real.name, entries)]
     )
     network = vendor_slices.resource_slice(vendor_slices.DRANET, real.name, nics)
-    return whole_reader.with_network_driver_nics(machine, fields.parse_devices([network]))
+    return network_reader.with_network_driver_nics(machine, fields.parse_devices([network]))
 
 
 class _Installation:

@@ -32,9 +32,7 @@ def describe_container(machine: nodes.NodeTopology, gpus: Sequence[Card], nics: 
 
 def _without_front_end(machine: nodes.NodeTopology, nics: Sequence[devices.Nic]) -> Sequence[devices.Nic]:
     """Leave out the NICs that are not on the GPUs' network, unless the container has no others."""
-    others = {nic.pci_bus_id for nic in machine.nics} - {
-        nic.pci_bus_id for nic in rails.nics_for_collectives(machine.nics)
-    }
+    others = {nic.pci_bus_id for nic in machine.nics if nic.network == devices.HOST_NETWORK}
     return [nic for nic in nics if nic.pci_bus_id not in others] or nics
 
 

@@ -119,7 +119,8 @@ def _what(place: Place) -> str:
         case devices.Gpu():
             return place.model.name
         case devices.Nic():
-            return f"{place.name} (link down)" if place.link_down else place.name
+            remarks = ["host network"] * (place.network == devices.HOST_NETWORK) + ["link down"] * place.link_down
+            return f"{place.name} ({', '.join(remarks)})" if remarks else place.name
         case devices.Accelerator():
             return f"{place.kind} {place.model}"
 

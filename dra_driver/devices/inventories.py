@@ -9,7 +9,7 @@ from typing import Self
 import structlog
 
 from dra_driver.device_sharing import mig_instances
-from dra_driver.devices import known_devices, naming
+from dra_driver.devices import known_devices, known_rails, naming
 from dra_driver.probe import probes
 from scheduler.core.model import nodes
 
@@ -29,6 +29,9 @@ MISSING = (
 NO_ANSWER = "discovery: no answer for {:g} s; check that nvidia-smi works on the node"
 NOT_DISCOVERED = "the devices are not discovered yet: the driver does that when it takes the node over"
 
+type RailPatterns = Callable[[], tuple[str, ...] | None]
+"""Returns the names that an administrator has given for the node's rails, or None if they are not known yet."""
+
 
 class Inventory:
     """The devices that a probe found, under their stable names. It implements `claim_owner.TopologySource`.
@@ -45,10 +48,16 @@ class Inventory:
     """
 
     def __init__(
-        self, probe: probes.Probe, discovered: probes.Discovered, file: known_devices.File, problem: str = ""
+        self,
+        probe: probes.Probe,
+        discovered: probes.Discovered,
+        file: known_devices.File,
+        problem: str = "",
+        rail_patterns: RailPatterns = lambda: None,
     ) -> None:
         self.probe = probe
         self._file = file
+        self._rail_patterns, self._applied_patterns = rail_patterns, rail_patterns()
         self.problem = problem
         self._threads: futures.Executor | None = None
         self._asking: asyncio.Future[probes.Discovered] | None = None
@@ -57,14 +66,18 @@ class Inventory:
         self.discovered, self.published = (discovered, discovered.topology) if problem else self._named(self._raw)
 
     @classmethod
-    async def take(cls, probe: probes.Probe, file: known_devices.File | None = None) -> Self:
+    async def take(
+        cls, probe: probes.Probe, file: known_devices.File | None = None, rail_patterns: RailPatterns = lambda: None
+    ) -> Self:
         """Discover once; raises `mig_hardware.HardwareError` if the probe finds no way to the hardware."""
         raw = await asyncio.to_thread(probe.discover)
-        return await cls._first(probe, raw, file or known_devices.File())
+        return await cls._first(probe, raw, file or known_devices.File(), rail_patterns)
 
     @classmethod
-    async def _first(cls, probe: probes.Probe, raw: probes.Discovered, file: known_devices.File) -> Self:
-        made = await asyncio.to_thread(cls, probe, raw, file)
+    async def _first(
+        cls, probe: probes.Probe, raw: probes.Discovered, file: known_devices.File, rail_patterns: RailPatterns
+    ) -> Self:
+        made = await asyncio.to_thread(cls, probe, raw, file, "", rail_patterns)
         made._report(None)
         for problem in made.missing():
             log.warning("not all of the hardware is as it should be", problem=problem)
@@ -89,7 +102,7 @@ class Inventory:
         """Return a discovery with those left-out NICs that prepared claims have, as from an earlier release."""
         spare = [each.nic for each in raw.left_out if each.nic is not None]
         prepared_names = self._file.prepared_device_names() if spare else {}
-        nics = [*raw.topology.nics, *(nic for nic in spare if nic.pci_bus_id in prepared_names)][: nodes.MAX_NICS]
+        nics = [*raw.topology.nics, *(nic for nic in spare if nic.pci_bus_id in prepared_names)]
         if len(nics) == len(raw.topology.nics):
             return raw
         addresses = {nic.pci_bus_id for nic in nics}
@@ -112,6 +125,8 @@ class Inventory:
         file: known_devices.File,
         threads: futures.Executor | None = None,
         first_s: float = FIRST_S,
+        *,
+        rail_patterns: RailPatterns = lambda: None,
     ) -> Self:
         """Discover once; as long as the hardware does not answer, nothing is published.
 
@@ -125,20 +140,25 @@ class Inventory:
         try:
             if not done:
                 raise mig_instances.HardwareError(NO_ANSWER.format(first_s))
-            made = await cls._first(probe, asking.result(), file)
+            made = await cls._first(probe, asking.result(), file, rail_patterns)
         except (mig_instances.HardwareError, OSError, ValueError) as error:
             log.error("the devices of the node are not known; discovery is tried again", error=str(error))
-            made = cls(probe, probes.Discovered(nodes.NodeTopology(node_name)), file, str(error))
+            made = cls(probe, probes.Discovered(nodes.NodeTopology(node_name)), file, str(error), rail_patterns)
         made._threads = threads
         made._asking = None if done else asking
         return made
 
     @classmethod
     def undiscovered(
-        cls, probe: probes.Probe, node_name: str, file: known_devices.File, threads: futures.Executor
+        cls,
+        probe: probes.Probe,
+        node_name: str,
+        file: known_devices.File,
+        threads: futures.Executor,
+        rail_patterns: RailPatterns = lambda: None,
     ) -> Self:
         """Return one that has no devices, and does not use the probe before `resume`."""
-        made = cls(probe, probes.Discovered(nodes.NodeTopology(node_name)), file, NOT_DISCOVERED)
+        made = cls(probe, probes.Discovered(nodes.NodeTopology(node_name)), file, NOT_DISCOVERED, rail_patterns)
         made._threads = threads
         return made
 
@@ -176,8 +196,9 @@ class Inventory:
         """Discover again; what a failing probe found last stays."""
         try:
             raw = await asyncio.to_thread(self._with_prepared_nics, await self._discovered())
-            if raw == self._raw and not self.problem:
+            if raw == self._raw and not self.problem and self._applied_patterns == self._rail_patterns():
                 return
+            self._applied_patterns = self._rail_patterns()
             discovered, published = await asyncio.to_thread(self._named, raw)
         except (mig_instances.HardwareError, OSError, ValueError) as error:
             log.error("discovery failed; the last result stays", error=str(error))
@@ -207,8 +228,13 @@ class Inventory:
 
     def _named(self, raw: probes.Discovered) -> tuple[probes.Discovered, nodes.NodeTopology]:
         """Return what answers and what is published, both under the same names."""
+
+        def merged(before: known_devices.KnownNode) -> known_devices.KnownNode:
+            named = naming.merged(raw.topology, before, raw.unlinked)
+            return known_rails.with_networks(named, raw.nics, self._applied_patterns)
+
         try:
-            after = self._file.change(lambda before: naming.merged(raw.topology, before, raw.unlinked))
+            after = self._file.change(merged)
         except ValueError as error:
             raise mig_instances.HardwareError(str(error)) from error
         published = after.machine or raw.topology

@@ -40,10 +40,16 @@ class KnownNode:
         As published last, with the GPUs that did not answer.
     names : mapping
         Also those of devices that are gone: nothing else may be called so.
+    top_gbps : mapping
+        The highest speed at which each NIC has had a link, by its PCI address.
+    rail_patterns : tuple of str
+        The administrator's names for the rails, for a start during which the Node cannot be read.
     """
 
     machine: nodes.NodeTopology | None = None
     names: dict[str, str] = field(default_factory=dict)
+    top_gbps: dict[str, int] = field(default_factory=dict)
+    rail_patterns: tuple[str, ...] = ()
 
 
 class File:

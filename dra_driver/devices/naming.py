@@ -46,7 +46,7 @@ def merged(
     )
     unsure = {gpu.uuid for gpu in replaced} | (set(unlinked) & {gpu.uuid for gpu in old})
     machine = _linked(machine, discovered, before.machine, unsure)
-    return known_devices.KnownNode(machine, _bounded(names, machine))
+    return replace(before, machine=machine, names=_bounded(names, machine))
 
 
 def present(machine: nodes.NodeTopology, uuids: Collection[str]) -> nodes.NodeTopology:

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import offers, probes, roots, sysfs
-from scheduler.core.model import devices, nodes
+from scheduler.core.model import devices, nic_networks, nodes
 from scheduler.core.model.machine_models import catalog
 
 CLIQUE_LABEL = "nvidia.com/gpu.clique"
@@ -36,7 +36,7 @@ def assemble(
             cpu_milli=sysfs.cpus(root) * 1000,
             memory_mib=sysfs.memory_mib(root),
             gpus=gpus,
-            nics=nics,
+            nics=nic_networks.assign_networks(gpus, nics),
             accelerators=accelerators,
             nvlinks=nvlinks,
             nvswitches=nvswitches,

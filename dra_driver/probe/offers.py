@@ -6,15 +6,11 @@ from dataclasses import replace
 
 from dra_driver.containers import host_files
 from dra_driver.probe import probes, roots, sysfs
-from scheduler.core.model import devices, nodes, rails
+from scheduler.core.model import devices
 
 NIC_REASONS = {
     probes.Reason.MANAGEMENT: ("it manages the NVSwitches", ""),
     probes.Reason.HOST_NETWORK: ("it has no RDMA, and other NICs of the node do", ""),
-    probes.Reason.TOO_MANY: (
-        f"at most {nodes.MAX_NICS} NICs of a node are published, the fastest RDMA NICs first",
-        "if pods need these, unbind the kernel driver from NICs that they don't need",
-    ),
 }
 """Cause and remedy."""
 
@@ -52,8 +48,6 @@ def nics(root: roots.Root, cards: Collection[str]) -> tuple[tuple[devices.Nic, .
     rest = [nic for nic in found if nic not in reasons]
     if any(nic.rdma for nic in rest):  # with or without a link, so that the list does not change when one flaps
         reasons |= {nic: probes.Reason.HOST_NETWORK for nic in rest if not nic.rdma}
-    best = sorted((nic for nic in found if nic not in reasons), key=rails.nic_quality_sort_key)
-    reasons |= dict.fromkeys(best[nodes.MAX_NICS :], probes.Reason.TOO_MANY)
     offered = (nic for nic in found if nic not in reasons)
     return (
         tuple(replace(nic, index=i) for i, nic in enumerate(offered)),
@@ -66,12 +60,7 @@ def nics(root: roots.Root, cards: Collection[str]) -> tuple[tuple[devices.Nic, .
 
 def reported(node: probes.Discovered, left_out: Sequence[probes.LeftOut]) -> probes.Discovered:
     """Return a discovery with further devices that are left out, the faults among them as problems too."""
-    faults = [each for each in left_out if each.remedy]
-    excess = [each for each in faults if each.kind == "nic" and each.reason is probes.Reason.TOO_MANY]
-    remedies = {each.message: each.remedy for each in faults if each not in excess}
-    if excess:
-        count, names = nodes.MAX_NICS + len(excess), ", ".join(each.name for each in excess)
-        remedies[f"{count} NICs, at most {nodes.MAX_NICS} are published; left out: {names}"] = excess[0].remedy
+    remedies = {each.message: each.remedy for each in left_out if each.remedy}
     return replace(
         node,
         problems=(*node.problems, *remedies),

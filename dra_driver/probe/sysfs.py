@@ -14,6 +14,7 @@ from scheduler.core.model.resource_slices import device_attributes
 ADDRESS = re.compile(r"[0-9a-f]{4,8}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-9a-f]")
 DIGEST = 12
 NVIDIA, BRIDGE = "0x10de", "0x0680"
+MELLANOX = "0x15b3"
 DISPLAY = "0x03"
 """Begins the class of GPUs."""
 FOR_MACHINES = "vfio-pci"
@@ -200,6 +201,7 @@ def nics(root: roots.Root) -> tuple[devices.Nic, ...]:
                 rdma=kind == "infiniband",
                 link_layer=device_attributes.truncate_attribute_text(layer),
                 link_down=down,
+                is_dpu=_is_dpu(function(root, bus_id)),
             )
     return tuple(listed.values())
 
@@ -210,6 +212,11 @@ def find_rdma_nic(root: roots.Root, bus_id: str) -> devices.Nic | None:
         return None
     at = place(root, bus_id)
     return devices.Nic(0, names[0], 0, bus_id, at.switch, at.root, at.numa)
+
+
+def _is_dpu(link: Path) -> bool:
+    device = roots.text(link / "device").removeprefix("0x")
+    return roots.text(link / "vendor") == MELLANOX and device in devices.BLUEFIELD_DEVICE_IDS
 
 
 def _rdma_ports(folder: Path) -> tuple[int, str, bool]:

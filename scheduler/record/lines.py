@@ -17,6 +17,7 @@ from scheduler.core.gang import decision_machine, effects, events, queue_config
 from scheduler.core.model import gangs
 from scheduler.core.placement import bandwidths, placements, scoring_policies, scorings
 from scheduler.core.placement.pricing import targets
+from scheduler.core.snapshot import nic_masks
 from scheduler.record import fleet_files
 
 VERSION = 3
@@ -176,7 +177,7 @@ def digest(machine: decision_machine.Machine) -> str:
         snapshot.cpu_free,
         snapshot.memory_free,
         snapshot.pods_free,
-        snapshot.nic_mask,
+        np.frombuffer(nic_masks.as_bytes(snapshot.nic_mask), dtype=np.uint8),
         snapshot.up,
         snapshot.failed_gpus,
     )

@@ -10,6 +10,7 @@ from scheduler.core.model.machine_models import catalog
 from scheduler.core.model.resource_slices import (
     fields,
     muster_reader,
+    network_reader,
     node_slices,
     nvidia_reader,
     vendors,
@@ -60,7 +61,7 @@ class Sources:
                 catalog.fill_in_assumed_nvlinks(machine, labels) if machine.links is nodes.Links.STATED else machine
             )
         machine = replace(machine, nics=machine.nics or next((own.nics for own in described.values() if own.nics), ()))
-        machine = whole_reader.with_network_driver_nics(
+        machine = network_reader.with_network_driver_nics(
             machine, (d for each in vendors.NICS for d in whole.get(each, ()))
         )
         self.left_out.update({each: len(own.gpus) for each, own in described.items() if each != driver})
@@ -107,7 +108,7 @@ def _annotations(item: Item) -> Item:
 
 def _why(driver: str) -> str:
     if driver in vendors.NICS:
-        return f"only PCI devices count, at most {nodes.MAX_NICS} of a node"
+        return "only PCI devices count"
     if driver in vendors.PLANNED:
         return f"only whole devices count, at most {nodes.MAX_GPUS} of a node, and of one source of GPUs"
     return "Muster does not plan the devices of this driver"

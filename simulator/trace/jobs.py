@@ -39,6 +39,7 @@ LATER = frozenset(
         *("communicates", "mixes_models"),
         *("restart_is_futile", "stateful", "separate_gpus", "parents", "recorded_gpus", "policy"),
         *("time_limit_s", "soft_limit_s", "keeps_order", "notice_s", "binds_directly", "division", "admitted_by"),
+        "accepts_host_nics",
         *("sharing", "no_mig_mode", "companions", "Replica.service", "Replica.revision", "Replica.image_nodes"),
         *("resumable", "own_priority", "blocked_milli", "avoids_borrowing", "eviction_risk"),
     }

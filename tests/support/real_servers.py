@@ -16,8 +16,9 @@ from itertools import combinations
 from pathlib import Path
 from unittest import mock
 
+from dra_driver.devices import known_devices, known_rails
 from dra_driver.probe import host, probes, roots
-from scheduler.core.model import devices, nodes
+from scheduler.core.model import devices, nic_networks, nodes
 from scheduler.core.model.machine_models import gpu_models
 from scheduler.core.model.resource_slices import node_slices
 from tests.driver.hardware import library, machine, sysfs
@@ -113,9 +114,14 @@ class Server:
             finally:
                 probe.close()
 
-    def muster_slices(self, node: str) -> list[Json]:
+    def published(self, node: str, rails: str = "") -> nodes.NodeTopology:
+        """Return the node as Muster's driver publishes it. `rails` is the administrator's annotation."""
+        known = known_devices.KnownNode(self.topology(node))
+        return known_rails.with_networks(known, {}, nic_networks.parse_rail_patterns(rails)).machine
+
+    def muster_slices(self, node: str, rails: str = "") -> list[Json]:
         """Return the ResourceSlices of Muster's driver. Port number `i` is the device ``nic-i``."""
-        return node_slices.encode_node_as_slices(self.topology(node))
+        return node_slices.encode_node_as_slices(self.published(node, rails))
 
     def nvidia_devices(self, node: str) -> list[Json]:
         """Return the GPUs as NVIDIA's driver publishes them."""
@@ -125,9 +131,12 @@ class Server:
         """Return the ports as dranet publishes them, each followed by `functions` virtual functions."""
         entries = []
         for nic in self.topology().nics:
-            entries.append(_dranet_device(nic.pci_bus_id, nic.pcie_root, nic.numa, nic.name, sriovVfs=functions))
+            layer = {"encapsulation": "ether" if nic.link_layer == "Ethernet" else "infiniband"}
+            entries.append(
+                _dranet_device(nic.pci_bus_id, nic.pcie_root, nic.numa, nic.name, sriovVfs=functions, **layer)
+            )
             entries += [
-                _dranet_device(_function_address(nic, i), nic.pcie_root, nic.numa, f"{nic.name}v{i}")
+                _dranet_device(_function_address(nic, i), nic.pcie_root, nic.numa, f"{nic.name}v{i}", **layer)
                 for i in range(functions)
             ]
         return entries
@@ -299,6 +308,18 @@ SERVERS = {
         _H100, [Slot(0, 0)] * 4, _rails(400, [Slot(0, 0)] * 8), islands=[range(4)], nvswitches=4, sockets=(0,)
     ),
 }
+
+INDISTINGUISHABLE = ("gb200-tray-with-dpus", "azure-nc-a100-v4")
+"""The servers whose front-end ports have the speed, link layer and place of rails."""
+
+INDISTINGUISHABLE_WITHOUT_SPEEDS = (
+    *INDISTINGUISHABLE,
+    "dell-r760xa",
+    "dell-xe9680",
+    "lenovo-sr675-h200-nvl",
+    "gb300-tray",
+)
+"""The same for dranet and the SR-IOV driver, which publish no speeds."""
 
 
 def _captured_gpus(model: devices.GpuModel, node: str, places: Sequence[tuple[str, str]]) -> list[Json]:

@@ -27,6 +27,12 @@ CARD_PREFIX = "accelerator-"
 SIMULATED_BRAND = "Simulated"
 """The ``brand`` of simulated GPUs. They cannot get an attribute of their own, because the API's limit of 32 is reached."""
 
+RAIL_NETWORK, HOST_NETWORK, GENERAL_NETWORK = "rail", "host", "general"
+"""The networks of a NIC: that of the GPUs, a front-end or storage network beside it, or any on a node without rails."""
+
+BLUEFIELD_DEVICE_IDS = ("a2d2", "a2d6", "a2dc")
+"""The PCI device IDs of the network ports of NVIDIA's DPUs, BlueField 1 to 3."""
+
 
 def parent_device_name(device: str) -> str:
     """Return the parent GPU's name for a MIG partition, and any other device name unchanged."""
@@ -302,6 +308,12 @@ class Nic:
         No port of it carries data.
     driver : str
         The DRA driver that publishes it, where that is not the driver of the node's GPUs.
+    network : str
+        `RAIL_NETWORK`, `HOST_NETWORK` or `GENERAL_NETWORK`, as `nic_networks` decides.
+    port : str
+        The same for all virtual functions of one physical port; "" if the NIC has its port to itself.
+    is_dpu : bool
+        It is a port of a DPU.
     """
 
     index: int
@@ -316,6 +328,9 @@ class Nic:
     link_layer: str = ""
     link_down: bool = False
     driver: str = ""
+    network: str = RAIL_NETWORK
+    port: str = ""
+    is_dpu: bool = False
 
     @property
     def device_name(self) -> str:

@@ -46,6 +46,15 @@ Set by: administrator
 Values: comma-separated signals, types or reasons of conditions, or label keys, such as `NetworkingReady`; `*` for all
 """
 
+RAILS = "muster.dev/rails"
+"""Names the NICs of this node that are on the GPUs' network. Its other NICs count as front-end or storage ports.
+
+Kind: annotation
+Object: Node
+Set by: administrator
+Values: comma-separated RDMA devices, interfaces or PCI addresses, with the wildcards of a shell, such as `mlx5_[0-3],mlx5_6`
+"""
+
 FAULTS_CLEARED = "muster.dev/faults-cleared"
 """Makes Muster forget the node's past faults and failed starts whenever the value changes.
 

@@ -151,8 +151,9 @@ def _describe_device_vertices(machine: nodes.NodeTopology) -> Iterator[tuple[str
         yield _gpu_vertex_name(gpu.index), "gpu", gpu, slots.get(gpu.model.architecture, UNKNOWN_PCIE_MBPS)
     nics = machine.nics
     used = rails.nics_for_collectives(nics) if machine.has_nic_port_state else [nic for nic in nics if nic.rdma] or nics
+    indexes = {nic.index for nic in used}
     for nic in nics:
-        yield f"nic-{nic.index}", "nic", nic, nic.gbps * 125 if nic in used else 0
+        yield f"nic-{nic.index}", "nic", nic, nic.gbps * 125 if nic.index in indexes else 0
     for accelerator in machine.accelerators:
         yield f"accelerator-{accelerator.index}", "accelerator", accelerator, 0
 

@@ -9,9 +9,6 @@ from scheduler.core.model import devices, distances, node_constraints, rails
 MAX_GPUS = 16
 """The maximum number of GPUs in a node, because lookup tables cover all 2**G subsets."""
 
-MAX_NICS = 32
-"""The maximum number of NICs in a node, because the free NICs are a 32-bit mask."""
-
 
 class Links(enum.StrEnum):
     """The source of a node's link information, which determines how reliable a predicted bandwidth is."""
@@ -170,7 +167,8 @@ class NodeTopology:
         If the NICs' port state is unknown, this is the nearest NIC. Equally near NICs are assigned round-robin.
         """
         if self.has_nic_port_state:
-            return next((nic.index for nic in rails.nics_paired_with_gpu(self.gpus[gpu], self.gpus, self.nics)), None)
+            own = [nic for nic in self.nics if not nic.driver]
+            return next((nic.index for nic in rails.nics_paired_with_gpu(self.gpus[gpu], self.gpus, own)), None)
         if not self.nics:
             return None
         apart = [self.gpu_nic_distance(gpu, nic) for nic in range(len(self.nics))]
@@ -201,8 +199,6 @@ def _node_validation_errors(node: NodeTopology) -> Iterable[str]:
             yield f"{field} must not be negative, got {getattr(node, field)}"
     if len(node.gpus) > MAX_GPUS:
         yield f"gpus: {len(node.gpus)} GPUs, at most {MAX_GPUS} are supported"
-    if len(node.nics) > MAX_NICS:
-        yield f"nics: {len(node.nics)} NICs, at most {MAX_NICS} are supported"
     for field in ("gpus", "nics", "accelerators"):
         indices = [d.index for d in getattr(node, field)]
         if indices != list(range(len(indices))):

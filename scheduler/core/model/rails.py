@@ -1,19 +1,13 @@
 """Which NICs of a node carry collectives, and which of them belong to each GPU.
 
-The rails are the fastest RDMA NICs that have a link. A GPU gets the nearest ones. A virtual machine hides the PCIe
-switches, so several GPUs are equally near to several rails; those are paired in the order of their PCI addresses, as
-the topology files of Azure (``ndv5-topo.xml``) and AWS (``p4d-24xl-topo.xml``, ``p5.48xl-topo.xml``) pair them.
+A GPU gets the nearest rails; `nic_networks` decides what is a rail. A virtual machine hides the PCIe switches, so
+several GPUs are equally near to several rails. Those are paired in the order of their PCI addresses, as the topology
+files of Azure (``ndv5-topo.xml``) and AWS (``p4d-24xl-topo.xml``, ``p5.48xl-topo.xml``) pair them.
 """
 
-from collections import Counter
 from collections.abc import Sequence
 
 from scheduler.core.model import devices, distances
-
-
-def nic_quality_sort_key(nic: devices.Nic) -> tuple[bool, bool, int]:
-    """Return a key that sorts the NICs best first: with a link, with RDMA, fastest."""
-    return nic.link_down, not nic.rdma, -nic.gbps
 
 
 def pci_address_sort_key(device: devices.Gpu | devices.Nic) -> tuple[int, str, int]:
@@ -22,11 +16,10 @@ def pci_address_sort_key(device: devices.Gpu | devices.Nic) -> tuple[int, str, i
 
 
 def nics_for_collectives(nics: Sequence[devices.Nic]) -> list[devices.Nic]:
-    """Return the NICs for collective traffic, by PCI address: the fastest ones with a link, preferring RDMA."""
-    best = min(map(nic_quality_sort_key, nics), default=None)
-    return sorted(
-        (nic for nic in nics if nic_quality_sort_key(nic) == best and not nic.link_down), key=pci_address_sort_key
-    )
+    """Return the NICs for collective traffic, by PCI address: the fastest with a link, apart from the host's ports."""
+    working = [nic for nic in nics if nic.network != devices.HOST_NETWORK and not nic.link_down]
+    best = max(((nic.rdma, nic.gbps) for nic in working), default=None)
+    return sorted((nic for nic in working if (nic.rdma, nic.gbps) == best), key=pci_address_sort_key)
 
 
 def nics_paired_with_gpu(
@@ -39,13 +32,12 @@ def nics_paired_with_gpu(
     every = nics_for_collectives(nics)
     if not every:
         return []
-    [(fabric, _)] = Counter(nic.link_layer for nic in every).most_common(1)
-    near = _nics_nearest_to_gpu(gpu, every, fabric)
+    near = _nics_nearest_to_gpu(gpu, every)
     distance = distances.pcie_distance(gpu, near[0])
     peers = [
         other
         for other in sorted(gpus, key=pci_address_sort_key)
-        if distances.pcie_distance(other, near[0]) == distance and _nics_nearest_to_gpu(other, every, fabric) == near
+        if distances.pcie_distance(other, near[0]) == distance and _nics_nearest_to_gpu(other, every) == near
     ]
     # A NIC that lost its link or speed keeps its slot, so that the other GPUs keep their NICs.
     alike = [nic for nic in nics if (nic.rdma, nic.link_layer) == (near[0].rdma, near[0].link_layer)]
@@ -58,8 +50,7 @@ def nics_paired_with_gpu(
     return [nic for nic in own if nic in near] or [near[turn % len(near)]]
 
 
-def _nics_nearest_to_gpu(gpu: devices.Gpu, nics: Sequence[devices.Nic], preferred_link_layer: str) -> list[devices.Nic]:
-    """Return the NICs nearest to a GPU. At equal distance, those on `preferred_link_layer` beat front-end NICs."""
-    keys = [(distances.pcie_distance(gpu, nic), nic.link_layer != preferred_link_layer) for nic in nics]
-    best = min(keys)
-    return [nic for nic, key in zip(nics, keys, strict=True) if key == best]
+def _nics_nearest_to_gpu(gpu: devices.Gpu, nics: Sequence[devices.Nic]) -> list[devices.Nic]:
+    apart = [distances.pcie_distance(gpu, nic) for nic in nics]
+    least = min(apart)
+    return [nic for nic, distance in zip(nics, apart, strict=True) if distance == least]

@@ -234,6 +234,8 @@ class PodRequest:
         The sharing mode of its shares, or "" for default time slices. Only shares of one mode can be on a GPU.
     no_mig_mode : bool
         Whether even a single whole GPU must not stay in MIG mode; see `mig_modes`.
+    accepts_host_nics : bool
+        Whether its NICs may be front-end or storage ports, because a request selects such ports.
     blocked_milli : int
         The milli-GPUs that a quota charges because of its CPU and memory, or 0 if it charges only the pod's devices.
         The decision machine derives it from the nodes, so it is not compared.
@@ -262,6 +264,7 @@ class PodRequest:
     gpu_parts: tuple[GpuPart, ...] = ()
     sharing: str = ""
     no_mig_mode: bool = False
+    accepts_host_nics: bool = False
     blocked_milli: int = field(default=0, compare=False, repr=False)
 
     def __post_init__(self) -> None:

@@ -34,6 +34,7 @@ from scheduler.core.snapshot import (
     subsets,
     topologies,
     trees,
+    wiring,
 )
 
 Ints = NDArray[np.int64]
@@ -335,7 +336,7 @@ def network_bandwidth_of_gpus(hardware_layout: shapes.NodeShape, mask: int) -> i
 def _bandwidth_through_nics(fleet: topologies.Topology, layout_index: int, gpu_mask: int, nic_mask: int) -> int:
     """Return the bandwidth at which the GPUs of `gpu_mask` reach other nodes through the NICs of `nic_mask`."""
     machine, wires, total = fleet.shapes[layout_index].machine, fleet.shapes[layout_index].tables.wires, 0
-    for nic in (nic for nic in machine.nics if nic_mask >> nic.index & 1):
+    for nic in (machine.nics[wiring.first_nic(port)] for port in wires.ports if port & nic_mask):
         rate = nic.gbps * 125 or machine.network_mb_s or HOST_NETWORK_MB_S  # Other drivers publish no speed.
         total += rate * _nic_bandwidth_percent_reaching_gpus(fleet.shapes[layout_index], gpu_mask, nic.index) // 100
     return min(total, sum(mb_s for gpu, mb_s in enumerate(wires.slot_mbps) if gpu_mask >> gpu & 1))

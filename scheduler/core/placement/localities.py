@@ -59,6 +59,7 @@ def choose_fastest_devices(
 
     The choice for one pod is exact. Several pods divide the devices that are best for all of them together. Those NICs
     may all be near one pod, so the pods also try choosing in turn from all free NICs, and from all free devices.
+    At equal speed, the choice on the most physical ports wins.
     """
     if not pods or free_gpu_mask.bit_count() < gpus_per_pod * pods or free_nic_mask.bit_count() < nics_per_pod * pods:
         return DeviceChoice()
@@ -66,14 +67,19 @@ def choose_fastest_devices(
     together = choose_among_gpu_sets(tables, masks, nics_per_pod, pods, free_gpu_mask, free_nic_mask)
     if pods == 1:
         return together
-    pools = [
-        (together.gpus, together.nics),
-        *[(together.gpus, free_nic_mask), (free_gpu_mask, free_nic_mask)] * bool(nics_per_pod),
-    ]
-    return max(
-        (_choose_pod_by_pod(tables, gpus_per_pod, nics_per_pod, pods, *pool) for pool in pools),
-        key=lambda choice: choice.speed,
-    )
+    first = _choose_pod_by_pod(tables, gpus_per_pod, nics_per_pod, pods, together.gpus, together.nics)
+    if not nics_per_pod:
+        return first
+
+    def merit(choice: DeviceChoice) -> tuple[int, int]:
+        return choice.speed, sum(bool(port & choice.nics) for port in tables.wires.ports)
+
+    alone = choose_fastest_devices(tables, gpus_per_pod, nics_per_pod, 1, free_gpu_mask, free_nic_mask)
+    if merit(first) == (alone.speed, min(nics_per_pod * pods, len(tables.wires.ports))):
+        return first  # No choice can be better.
+    pools = together.gpus, free_gpu_mask
+    others = (_choose_pod_by_pod(tables, gpus_per_pod, nics_per_pod, pods, gpus, free_nic_mask) for gpus in pools)
+    return max(first, *others, key=merit)
 
 
 def _choose_pod_by_pod(
@@ -107,15 +113,20 @@ def choose_among_gpu_sets(
 ) -> DeviceChoice:
     """Return the fastest GPUs and NICs for all pods together, by comparing `masks`: equally large sets of free GPUs.
 
-    Ties go to GPUs whose own rails are free, and then as in `NodeShape.best_free_gpu_mask`.
+    Ties go to GPUs whose own rails are free, then to those whose ports have the fewest other users,
+    and then as in `NodeShape.best_free_gpu_mask`.
     """
     wires, all_gpus, all_nics = tables.wires, int(masks[0]).bit_count(), nics_per_pod * pods
     loss = distance_losses.mean_cross_socket_slowdown(wires.sockets, masks, all_gpus // pods, pods)
-    on_own_rail = np.zeros_like(masks)
+    on_own_rail = sharers = np.zeros_like(masks)
     if nics_per_pod:
-        usable = wires.without_unneeded_worse_nics(all_nics, free_nic_mask)
-        loss = loss + distance_losses.mean_nic_distance_slowdown(wires.nic_loss, masks, all_gpus, all_nics, usable)
-        served = sum(1 << gpu for gpu, own in enumerate(wires.paired_nics) if any(usable >> nic & 1 for nic in own))
+        loss = loss + distance_losses.mean_nic_distance_slowdown(
+            tables.nic_levels, masks, all_gpus, all_nics, free_nic_mask
+        )
+        served = sum(1 << gpu for gpu, own in enumerate(tables.paired_nics_by_gpu) if own & free_nic_mask)
+        sharers = (
+            tables.count_port_sharers(masks, free_nic_mask) if wires.has_shared_ports and len(masks) > 1 else sharers
+        )
         on_own_rail = np.minimum(np.bitwise_count(masks & served).astype(np.int64), all_nics)
     speed = tables.link_speed_factor_by_mask[masks] * (1000 - loss) // 1000
     best = np.lexsort(
@@ -123,6 +134,7 @@ def choose_among_gpu_sets(
             -masks,
             tables.future_usefulness_by_free_mask[free_gpu_mask ^ masks],
             tables.interconnect_score_by_mask[masks],
+            -sharers,
             on_own_rail,
             speed,
         )
@@ -140,8 +152,8 @@ def nic_distance_loss_by_gpu(tables: subsets.GpuSubsetTables, nics: int, free_ni
     """
     if not 0 < nics <= free_nics.bit_count():
         return (0,) * tables.gpus
-    gpus, usable = 1 << np.arange(tables.gpus), tables.wires.without_unneeded_worse_nics(nics, free_nics)
-    return tuple(distance_losses.mean_nic_distance_slowdown(tables.wires.nic_loss, gpus, 1, nics, usable).tolist())
+    gpus = 1 << np.arange(tables.gpus)
+    return tuple(distance_losses.mean_nic_distance_slowdown(tables.nic_levels, gpus, 1, nics, free_nics).tolist())
 
 
 def nic_distance_losses_on_nodes(snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, nodes: Ints) -> Ints:
@@ -178,13 +190,13 @@ def choose_rail_aligned_devices(
 ) -> list[DeviceChoice]:
     """Return the GPUs and NICs for one role's pods on each of `nodes`, preferring the same rails on all of them.
 
-    A rail is the NICs of one index on all nodes. A few sets of rails are tried, and the one whose worst node loses
+    A rail is the ports of one index on all nodes. A few sets of rails are tried, and the one whose worst node loses
     least wins.
     """
     states = _collect_node_device_states(snapshot, pod, nodes, pods)
     repeats = Counter(states)
     own = {node: _fastest_devices_on_node(node, pod) for node in repeats}
-    if len({choice.nics for choice in own.values()}) > 1:
+    if len({node.tables.wires.nics_on_same_ports(choice.nics) for node, choice in own.items()}) > 1:
         tries = [
             {node: _choose_preferring_rails(node, pod, rails) for node in repeats}
             for rails in _candidate_rail_masks(repeats, pod)
@@ -205,16 +217,14 @@ def gpu_milli_lost_to_distance(
         if grant.mask and grant.milli == snapshots.FULL:
             tables, gpus = fleet.shapes[fleet.shape[grant.node]].tables, grant.mask.bit_count()
             loss = choose_fastest_devices(tables, gpus, grant.nic_mask.bit_count(), 1, grant.mask, grant.nic_mask).loss
-            worst = max(worst, loss + _speed_loss_for_off_rail_nics(grant.nic_mask, preferred_nic_mask))
+            rails = tables.wires.nics_on_same_ports(preferred_nic_mask)
+            worst = max(worst, loss + _speed_loss_for_off_rail_nics(grant.nic_mask, rails))
             total += gpus
     return total * worst
 
 
 def _speed_loss_for_off_rail_nics(nics: int, rails: int) -> int:
-    """Return the mean speed loss, in thousandths, for `nics` outside `rails`, or 0 if either mask is empty.
-
-    A rail is the NICs of one index on all nodes.
-    """
+    """Return the mean speed loss, in thousandths, for `nics` outside `rails`, or 0 if either mask is empty."""
     return distance_losses.NIC_ON_OTHER_RAIL * (nics & ~rails).bit_count() // nics.bit_count() if nics and rails else 0
 
 
@@ -238,7 +248,6 @@ def _candidate_rail_masks(
 ) -> Sequence[int]:
     """Return the sets of NIC indexes (rails) that all nodes of a role could try to use in common, as bitmasks.
 
-
     They are chosen for the nodes with the most pods: first from the devices that are free on all nodes, then from their
     own.
     """
@@ -250,15 +259,15 @@ def _candidate_rail_masks(
 
 
 def _choose_preferring_rails(node: _NodeDeviceState, pod: demands.CompiledRequest, rails: int) -> DeviceChoice:
-    """Return a node's best devices if each NIC outside the mask `rails` costs speed. It takes no worse grade of NIC."""
-    usable = node.tables.wires.without_unneeded_worse_nics(pod.nics * node.pods, node.free_nics)
+    """Return a node's best devices if each NIC outside the mask `rails` costs speed."""
+    rails = node.tables.wires.nics_on_same_ports(rails)
 
     def with_loss(choice: DeviceChoice) -> DeviceChoice:
         loss = choice.loss + _speed_loss_for_off_rail_nics(choice.nics, rails)
         return choice._replace(loss=loss, speed=choice.speed * (1000 - loss) // (1000 - choice.loss))
 
     choices = (
-        _fastest_devices_on_node(node._replace(free_nics=usable & rails), pod),
+        _fastest_devices_on_node(node._replace(free_nics=node.free_nics & rails), pod),
         _fastest_devices_on_node(node, pod),
     )
     return max((with_loss(choice) for choice in choices if choice.gpus), key=lambda choice: choice.speed)

@@ -1,7 +1,7 @@
 """Chooses the best among the combinations of a node's devices that satisfy a pod's `DeviceRules`.
 
-A pod gets the GPUs that it would get without rules, if these allow that. Otherwise the combinations are compared by the
-grade of their NICs, their speed, the distance of other drivers' devices, and last by the tightest fit.
+A pod gets the GPUs that it would get without rules, if these allow that. Otherwise the combinations are compared by
+their speed, the distance of other drivers' devices, the other users of their NICs' ports, and last by the tightest fit.
 """
 
 from collections import Counter
@@ -119,9 +119,9 @@ class _Judge:
         chosen += self._deal(of_nics, usable, NIC, nearest)
         distance = self._add_others(chosen, others, usable, beside)
         gpus, nics = self.mask((*before, *chosen), GPU), self.mask((*before, *chosen), NIC)
-        grade = sum(own for nic, own in enumerate(tables.wires.nic_grade) if nics >> nic & 1)
+        sharers = (tables.wires.nics_on_same_ports(nics) & ~nics & ~_free_mask(self.free, NIC)).bit_count()
         speed = self._speed(gpus, nics, usable) if gpus else 0
-        return (grade, -speed, distance, *shares, sum(gpu_sets).bit_count(), gpus, nics), chosen
+        return (-speed, distance, *shares, sharers, sum(gpu_sets).bit_count(), gpus, nics), chosen
 
     def _speed(self, gpus: int, nics: int, usable: Mapping[Stock, int]) -> int:
         """Return the pod's speed on these devices. If it has no NICs yet, it is assumed to get the nearest ones."""

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.core.snapshot import snapshots, topologies
+from scheduler.core.snapshot import nic_masks, snapshots, topologies
 
 type Ints = NDArray[np.int64]
 
@@ -140,8 +140,9 @@ def _should_vectorize(grants: Sequence[snapshots.Grant]) -> bool:
 
 def _is_vectorizable_grant(grant: snapshots.Grant) -> bool:
     """Return whether the vectorised code can apply a grant: one pod with only whole GPUs, NICs, CPU and memory."""
+    is_narrow = not grant.nic_mask >> nic_masks.NARROW_BITS
     counted = grant.partitions or grant.accelerators or grant.resources or grant.sharing
-    return grant.milli in (0, snapshots.FULL) and not counted and grant.pods == 1
+    return grant.milli in (0, snapshots.FULL) and not counted and grant.pods == 1 and is_narrow
 
 
 def _take_one_by_one_or_roll_back(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> None:

@@ -8,10 +8,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.core.model import device_rules, devices, gangs, mig_modes, requests
-from scheduler.core.snapshot import fleet_caches, node_masks, topologies
+from scheduler.core.snapshot import fleet_caches, nic_masks, node_masks, topologies
 
 ALL_GPUS = 0xFFFF_FFFF
-"""The mask that allows every device. It is used for pods without GPUs, and for nodes with no excluded NIC."""
+"""The mask that allows every GPU. It is used for pods without GPUs."""
 
 
 class MigLayout(NamedTuple):
@@ -42,7 +42,7 @@ class CompiledRequest:
     rules : ndarray of int64, shape (N,), or None
         For each node, the position of its rules in the request's `device_rules`, or -1 if none are for it. None if the
         request has no rules.
-    eligible_nics : ndarray of uint32, shape (N,), or None
+    eligible_nics : NicMasks, shape (N,), or None
         Each node's NICs that match the request, or None if all do.
     parts : tuple of (int, ndarray of uint32, shape (N,))
         For each of the request's `gpu_parts`, its count and its matching GPUs. Only GPUs in `eligible` may be used.
@@ -61,17 +61,23 @@ class CompiledRequest:
     partitions: tuple[tuple[int, ...], ...] = ()
     admitted: node_masks.EligibleNodes | None = None
     rules: NDArray[np.int64] | None = None
-    eligible_nics: NDArray[np.uint32] | None = None
+    eligible_nics: nic_masks.NicMasks | None = None
     parts: tuple[tuple[int, NDArray[np.uint32]], ...] = ()
     layouts: tuple[Layouts, ...] = ()
 
     def free_matching_nic_masks(
-        self, free_nic_masks: NDArray[np.uint32], nodes: slice | NDArray[np.int64]
-    ) -> NDArray[np.uint32]:
+        self, free_nic_masks: nic_masks.NicMasks, nodes: slice | NDArray[np.int64]
+    ) -> nic_masks.NicMasks:
         """Return, for each of `nodes`, the mask of the free NICs that match the request."""
         return (
             free_nic_masks[nodes] if self.eligible_nics is None else free_nic_masks[nodes] & self.eligible_nics[nodes]
         )
+
+    def count_free_matching_nics(
+        self, free_nic_masks: nic_masks.NicMasks, nodes: slice | NDArray[np.int64]
+    ) -> NDArray[np.int64]:
+        """Return, for each of `nodes`, the number of free NICs that match the request."""
+        return nic_masks.count_nics(self.free_matching_nic_masks(free_nic_masks, nodes))
 
     @property
     def total_gpu_milli(self) -> int:
@@ -92,6 +98,12 @@ def compile_pod_request(fleet: topologies.Topology, pod: requests.PodRequest) ->
     if nodes is not None and nodes.allowed_by_all_constraints.all():
         nodes = None
     mig_layouts = tuple(layouts for _, layouts in compiled) if pod.mig else ()
+    if nodes is not None:
+        eligible = np.where(nodes.allowed_by_all_constraints, eligible, np.uint32(0))
+    rules = _find_rules_of_nodes(fleet, pod.device_rules) if pod.device_rules else None
+    if pod.nics and not pod.accepts_host_nics:
+        has_gpus = np.bitwise_count(eligible) >= (1 if pod.mig else max(1, pod.gpus))
+        nics = _narrow_to_rails(fleet, pod.nics, nics, has_gpus if rules is None else has_gpus & (rules >= 0))
     return CompiledRequest(
         request=pod,
         kind=pod.kind,
@@ -100,14 +112,31 @@ def compile_pod_request(fleet: topologies.Topology, pod: requests.PodRequest) ->
         gpus=pod.gpus,
         gpu_milli=pod.gpu_milli,
         nics=pod.nics,
-        eligible=eligible if nodes is None else np.where(nodes.allowed_by_all_constraints, eligible, np.uint32(0)),
+        eligible=eligible,
         partitions=tuple(layouts[0].slice_masks if layouts else () for layouts in mig_layouts),
         admitted=nodes,
-        rules=_find_rules_of_nodes(fleet, pod.device_rules) if pod.device_rules else None,
+        rules=rules,
         eligible_nics=nics,
         parts=parts,
         layouts=mig_layouts,
     )
+
+
+def _narrow_to_rails(
+    fleet: topologies.Topology, count: int, matching: nic_masks.NicMasks | None, suits_pod: NDArray[np.bool_]
+) -> nic_masks.NicMasks | None:
+    """Return the rails among the `matching` NICs, where None stands for all NICs.
+
+    The NICs of nodes without rails count too, but only if no node that suits the pod has enough rails. Otherwise a gang
+    could get some of each, and its ranks might not reach each other.
+    """
+    every, rails = nic_masks.of_networks(fleet), nic_masks.of_networks(fleet, (devices.RAIL_NETWORK,))
+    if np.array_equal(every, rails):
+        return matching
+    matching = every if matching is None else matching
+    if (nic_masks.count_nics(matching & rails)[suits_pod] >= count).any():
+        return matching & rails
+    return matching & nic_masks.of_networks(fleet, (devices.RAIL_NETWORK, devices.GENERAL_NETWORK))
 
 
 def _find_rules_of_nodes(fleet: topologies.Topology, every: Sequence[device_rules.DeviceRules]) -> NDArray[np.int64]:
@@ -148,24 +177,24 @@ def _exclude_gpus_and_get_nic_masks(
     pod: requests.PodRequest,
     excluded_devices: Iterable[str],
     eligible_gpu_masks: NDArray[np.uint32],
-) -> NDArray[np.uint32] | None:
+) -> nic_masks.NicMasks | None:
     """Clear the excluded GPUs from `eligible_gpu_masks`, in place, and return per-node masks of the allowed NICs.
 
     An entry of `excluded_devices` has the form ``node/device,device``. The result is None if no NIC is excluded.
     """
-    nics: NDArray[np.uint32] | None = None
+    nics: nic_masks.NicMasks | None = None
     for name in excluded_devices if pod.gpus or pod.nics else ():
         node, _, closed = name.rpartition("/")
         row = fleet.row.get(node)
         if row is None:
             continue
-        among, machine = closed.split(","), fleet.nodes[row]
+        among, machine = set(closed.split(",")), fleet.nodes[row]
         if pod.gpus:
             eligible_gpu_masks[row] &= ~np.uint32(sum(1 << gpu.index for gpu in machine.gpus if gpu.name in among))
         others = sum(1 << nic.index for nic in machine.nics if nic.device_name in among)
         if pod.nics and others:
-            nics = np.full(len(fleet.nodes), ALL_GPUS, dtype=np.uint32) if nics is None else nics
-            nics[row] &= ~np.uint32(others)
+            nics = nic_masks.of_networks(fleet).copy() if nics is None else nics
+            nics[row] = int(nics[row]) & ~others
     return nics
 
 

@@ -15,6 +15,9 @@ from scheduler.core.model.distances import Distance
 
 type Ints = NDArray[np.int64]
 
+type NicLevels = tuple[tuple[int, tuple[int, ...]], ...]
+"""For each level of loss but the highest, the step to the next level, and each GPU's mask of the NICs within the level."""
+
 GPUS_ACROSS_SOCKETS = 100
 """The loss of a pod that would fit on one socket, but has GPUs on several. Some of them are far from its memory."""
 
@@ -23,6 +26,9 @@ NIC_ON_SAME_SOCKET = {Distance.PIX: 0, Distance.PXB: 0, Distance.PHB: 50, Distan
 
 NIC_ON_OTHER_SOCKET = 300
 """The link between sockets halves the network bandwidth, and a pod spends 30 % of its time communicating."""
+
+SLOWER_NIC = 400
+"""The loss for a port that is slower than others of its network, such as a degraded rail, wherever it is."""
 
 NIC_ON_OTHER_RAIL = 200
 """The loss for a NIC whose rail the rest of the gang does not use. Its traffic crosses the spine, if there is one."""
@@ -50,8 +56,17 @@ def fits_one_socket_but_may_span(gpu_mask_by_socket: Sequence[int], gpus_per_pod
     return len(gpu_mask_by_socket) > 1 and 1 < gpus_per_pod <= max(socket.bit_count() for socket in gpu_mask_by_socket)
 
 
+def group_nics_by_loss(slowdown_by_gpu_and_nic: Sequence[Sequence[int]]) -> NicLevels:
+    """Prepare a node's losses for `mean_nic_distance_slowdown`, whose time then does not depend on the number of NICs."""
+    rows = slowdown_by_gpu_and_nic
+    return tuple(
+        (above - level, tuple(sum(1 << nic for nic, loss in enumerate(row) if loss <= level) for row in rows))
+        for level, above in pairwise(sorted({0}.union(*rows)))
+    )
+
+
 def mean_nic_distance_slowdown(
-    slowdown_by_gpu_and_nic: Sequence[Sequence[int]],
+    levels: NicLevels,
     gpu_masks: Ints,
     gpus_per_pod: int,
     nics_per_pod: int,
@@ -69,15 +84,14 @@ def mean_nic_distance_slowdown(
     PCIe is a tree, so the nearest pairs can be matched first. It is therefore enough to count, for each level of loss,
     the NICs that cannot be matched within that level.
     """
-    levels = sorted({0, *(loss for row in slowdown_by_gpu_and_nic for loss in row)})
     total, share = np.zeros_like(gpu_masks), -(-nics_per_pod // gpus_per_pod)
-    for level, above in pairwise(levels):
+    for step, nics_by_gpu in levels:
         gpus_by_nics: dict[int, int] = defaultdict(int)
-        for gpu, row in enumerate(slowdown_by_gpu_and_nic):
-            gpus_by_nics[sum(1 << nic for nic, loss in enumerate(row) if loss <= level) & free_nic_mask] |= 1 << gpu
+        for gpu, nics in enumerate(nics_by_gpu):
+            gpus_by_nics[nics & free_nic_mask] |= 1 << gpu
         near = [group.bit_count() for group in gpus_by_nics]
         matched = np.minimum(share * _count_gpus_per_group(gpu_masks, list(gpus_by_nics.values())), near).sum(axis=1)
-        total += (above - level) * np.maximum(0, nics_per_pod - matched)
+        total += step * np.maximum(0, nics_per_pod - matched)
     return np.asarray(total // nics_per_pod)
 
 

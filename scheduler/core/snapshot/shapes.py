@@ -69,18 +69,9 @@ class NodeShape:
     def best_free_nic_mask(self, mask: int, count: int, free: int) -> int:
         """Return the bitmask of the `count` NICs in `free` that are best for the GPUs of `mask`.
 
-        It is 0 if fewer are free, or `count` is 0. NICs of the GPU interconnect (rails) go before other NICs, and the
-        nearest ones are divided evenly among the GPUs.
+        It is 0 if fewer are free, or `count` is 0. The nearest NICs are divided evenly among the GPUs.
         """
         return self.tables.best_free_nic_mask(mask, count, free)
-
-    def quality_rank_of_best_free_nic(self, free_nic_mask: int) -> int:
-        """Return the quality rank of the best NIC in `free_nic_mask`. Lower is better.
-
-        It is 0 for the node's best NICs or an empty mask.
-        """
-        grades = self.tables.wires.nic_grade
-        return min((grade for nic, grade in enumerate(grades) if free_nic_mask >> nic & 1), default=0)
 
     def inter_node_mb_s(self, mask: int) -> int:
         """Return the MB/s at which the GPUs of `mask` reach other nodes, through the NICs nearest to each of them.

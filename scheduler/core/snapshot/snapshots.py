@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.core.model import devices
-from scheduler.core.snapshot import topologies
+from scheduler.core.snapshot import nic_masks, topologies
 
 FULL = devices.WHOLE_GPU_MILLI
 
@@ -115,7 +115,7 @@ class Snapshot:
         MIG memory slices (and media engine) in use.
     cpu_free, memory_free, pods_free : ndarray of int64, shape (N,)
         Negative on an overcommitted node.
-    nic_mask : ndarray of uint32, shape (N,)
+    nic_mask : NicMasks, shape (N,)
         Free NICs.
     up : ndarray of bool, shape (N,)
         False for unschedulable (cordoned or failed) nodes.
@@ -141,7 +141,7 @@ class Snapshot:
     cpu_free: NDArray[np.int64]
     memory_free: NDArray[np.int64]
     pods_free: NDArray[np.int64]
-    nic_mask: NDArray[np.uint32]
+    nic_mask: nic_masks.NicMasks
     accelerators_free: dict[str, NDArray[np.int64]]
     up: NDArray[np.bool_]
     failed_gpus: NDArray[np.uint32]
@@ -369,7 +369,7 @@ class Snapshot:
         self.memory_free[n] += sign * grant.memory_mib
         self.pods_free[n] += sign * grant.pods
         if grant.nic_mask:
-            self.nic_mask[n] ^= np.uint32(grant.nic_mask)
+            self.nic_mask[n] ^= grant.nic_mask
         for kind, count in grant.accelerators:
             self.accelerators_free[kind][n] += sign * count
         for name, amount in grant.resources:
@@ -442,7 +442,7 @@ def _cached_empty_snapshot(fleet: topologies.Topology) -> Snapshot:
         cpu_free=fleet.cpu_milli.copy(),
         memory_free=fleet.memory_mib.copy(),
         pods_free=fleet.max_pods.copy(),
-        nic_mask=((np.uint64(1) << fleet.nics.astype(np.uint64)) - np.uint64(1)).astype(np.uint32),
+        nic_mask=nic_masks.of_networks(fleet).copy(),
         accelerators_free={kind: count.copy() for kind, count in fleet.accelerators.items()},
         up=np.ones(nodes, dtype=np.bool_),
         failed_gpus=np.zeros(nodes, dtype=np.uint32),

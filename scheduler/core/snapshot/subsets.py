@@ -3,8 +3,10 @@
 The tables are computed on first use and shared by all nodes with the same wiring.
 """
 
+from collections import defaultdict
 from collections.abc import Callable
 from functools import cached_property, lru_cache
+from itertools import accumulate
 
 import numpy as np
 from numpy.typing import NDArray
@@ -171,6 +173,45 @@ class GpuSubsetTables:
         table[self.gpu_count_by_mask[subset[order]], free[order]] = subset[order]
         return table
 
+    @cached_property
+    def nic_levels(self) -> distance_losses.NicLevels:
+        """The NICs within each level of loss from each GPU."""
+        return distance_losses.group_nics_by_loss(self.wires.nic_loss)
+
+    @cached_property
+    def paired_nics_by_gpu(self) -> tuple[int, ...]:
+        """The mask of all NICs on the rails that are paired with each GPU."""
+        return tuple(self.wires.nics_on_same_ports(sum(1 << nic for nic in own)) for own in self.wires.paired_nics)
+
+    @cached_property
+    def _ports_by_loss(self) -> tuple[tuple[int, tuple[tuple[int, ...], ...]], ...]:
+        """The masks of GPUs that are equally far from each port, each with the ports at each level of loss, nearest first."""
+        gpus_by_losses: dict[tuple[int, ...], int] = defaultdict(int)
+        for gpu, losses in enumerate(self.wires.nic_loss):
+            gpus_by_losses[tuple(losses[wiring.first_nic(port)] for port in self.wires.ports)] |= 1 << gpu
+
+        def ports_at(level: int, losses: tuple[int, ...]) -> tuple[int, ...]:
+            return tuple(port for port, loss in zip(self.wires.ports, losses, strict=True) if loss == level)
+
+        return tuple(
+            (gpus, tuple(ports_at(level, losses) for level in sorted(set(losses))))
+            for losses, gpus in gpus_by_losses.items()
+        )
+
+    def count_port_sharers(self, gpu_masks: Ints, free_nic_mask: int) -> Ints:
+        """Count for each of `gpu_masks` how many other users the GPUs meet if each takes a function of a nearest port."""
+        sharers, concerned = np.zeros_like(gpu_masks), int(np.bitwise_or.reduce(gpu_masks))
+        for gpus, levels in self._ports_by_loss:
+            if not (count := (gpus & concerned).bit_count()):
+                continue
+            for ports in levels:
+                if loads := [(port & ~free_nic_mask).bit_count() for port in ports if port & free_nic_mask]:
+                    break
+            met = sorted([load + turn for load in loads for turn in range(count)])[:count]
+            if any(met):
+                sharers += np.array([0, *accumulate(met)])[self.gpu_count_by_mask[gpu_masks & gpus]]
+        return sharers
+
     def best_free_gpu_mask(self, k: int, free: int) -> int:
         """Return the bitmask of the `k` best-connected GPUs in the bitmask `free`, or 0 if there are too few."""
         if not 0 < k <= free.bit_count():
@@ -190,10 +231,11 @@ class GpuSubsetTables:
         """Return the MB/s of the NICs nearest to the GPUs of a mask, at most what their PCIe slots carry."""
         if mask not in self._nic_bandwidths:
             wires, gpus = self.wires, [gpu for gpu in range(self.gpus) if mask >> gpu & 1]
+            working = [n for n in map(wiring.first_nic, wires.ports) if wires.nic_mbps[n]]
             near: set[int] = set()
-            for gpu in gpus:
-                usable = [(apart, n) for n, apart in enumerate(wires.nic_distance[gpu]) if wires.nic_mbps[n]]
-                near.update(n for apart, n in usable if apart == min(usable)[0])
+            for apart in (wires.nic_distance[gpu] for gpu in gpus if working):
+                least = min(apart[n] for n in working)
+                near.update(n for n in working if apart[n] == least)
             slots = sum(wires.slot_mbps[gpu] for gpu in gpus)
             self._nic_bandwidths[mask] = min(slots, sum(wires.nic_mbps[n] for n in near))
         return self._nic_bandwidths[mask]
@@ -277,36 +319,35 @@ def _min_cut_bandwidth_by_mask(link_sum_by_mask: Ints, split_masks: Ints) -> Int
 def _choose_nearest_free_nics(wires: wiring.Wiring, gpu_mask: int, nic_count: int, free_nic_mask: int) -> int:
     """Return the mask of `nic_count` NICs from `free_nic_mask` that are nearest to the GPUs of `gpu_mask` on PCIe.
 
-    The node's best class of NICs is assigned first, nearest pairs first, and no GPU gets more than its share, rounded
-    up. That gives the least `distance_losses.mean_nic_distance_slowdown`. At equal loss, GPUs with fewer NICs go first,
-    and a GPU prefers the NICs paired with it (its rails). Without GPUs, the fastest NICs are chosen. Ties go to the
-    lowest GPU, then the lowest NIC.
+    The nearest pairs are assigned first, and no GPU gets more than its share, rounded up. That gives the least
+    `distance_losses.mean_nic_distance_slowdown`. At equal loss, GPUs with fewer NICs go first. A GPU prefers the port
+    with the fewest functions in use, and then the ports paired with it (its rails). Without GPUs, the fastest NICs are
+    chosen. Ties go to the lowest GPU, then the lowest NIC.
     """
     gpus = [g for g in range(len(wires.slot_mbps)) if gpu_mask >> g & 1]
     nic_count_by_gpu = dict.fromkeys(gpus, 0)
-    left = [n for n in range(len(wires.nic_mbps)) if free_nic_mask >> n & 1]
-    taken = 0
+    left = free_nic_mask
     for _ in range(nic_count):
-        grade = min(map(wires.nic_quality_rank, left))
-        best = [n for n in left if wires.nic_quality_rank(n) == grade]
+        ports = [(wiring.first_nic(port), (port & ~left).bit_count(), port) for port in wires.ports if port & left]
         pairs = [
             (
                 wires.nic_loss[g][n],
                 nic_count_by_gpu[g],
                 wires.nic_distance[g][n],
+                load,
                 wires.nic_preference_rank(g, n),
                 -wires.nic_mbps[n],
                 g,
                 n,
+                port,
             )
             for g in gpus
             if nic_count_by_gpu[g] * len(gpus) < nic_count
-            for n in best
+            for n, load, port in ports
         ]
-        pairs = pairs or [(0, 0, 0, 0, -wires.nic_mbps[n], -1, n) for n in best]
-        *_, gpu, nic = min(pairs)
-        left.remove(nic)
-        taken |= 1 << nic
+        pairs = pairs or [(0, 0, 0, load, 0, -wires.nic_mbps[n], -1, n, port) for n, load, port in ports]
+        *_, gpu, _, port = min(pairs)
+        left ^= 1 << wiring.first_nic(port & left)
         if gpu >= 0:
             nic_count_by_gpu[gpu] += 1
-    return taken
+    return free_nic_mask ^ left

@@ -4,8 +4,9 @@ Nodes with equal wiring share one set of tables. Names, UUIDs, labels, CPU and m
 the order of bus IDs matters, and only which devices share a PCIe switch or root.
 """
 
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections import defaultdict
+from collections.abc import Hashable, Iterable
+from dataclasses import dataclass, replace
 
 from scheduler.common import lazy_imports
 from scheduler.core.model import devices, distances, node_graphs, nodes, rails
@@ -55,10 +56,11 @@ class Wiring:
         The mask of the GPUs on each socket. GPUs whose NUMA node is unknown count as one socket.
     nic_loss : Matrix
         The assumed loss of speed if a NIC serves a GPU, in thousandths, shape (G, K); see `distance_losses`.
-    nic_grade : tuple of int, length K
-        0 for the rails, higher for each worse grade of NIC; () for machines without `NodeTopology.has_nic_port_state`.
+    ports : tuple of int
+        The mask of the NICs on each physical port. A port has several if its virtual functions are published.
     paired_nics : Matrix
-        The rails of each GPU in the order in which it takes them; () likewise.
+        The rails of each GPU in the order in which it takes them, each by the first NIC of its port. Machine models
+        have none.
     switched : bool
         Whether a GPU reaches all its peers over the same NVLinks, so that their bandwidths do not add up.
     """
@@ -72,20 +74,18 @@ class Wiring:
     slot_mbps: tuple[int, ...]
     sockets: tuple[int, ...]
     nic_loss: Matrix
-    nic_grade: tuple[int, ...] = ()
+    ports: tuple[int, ...] = ()
     paired_nics: Matrix = ()
     switched: bool = True
 
-    def nic_quality_rank(self, nic: int) -> int:
-        """Return a NIC's quality rank among its node's NICs, 0 for the best."""
-        return self.nic_grade[nic] if self.nic_grade else 0
+    @property
+    def has_shared_ports(self) -> bool:
+        """Whether several NICs are functions of one physical port."""
+        return len(self.ports) < len(self.nic_mbps)
 
-    def without_unneeded_worse_nics(self, nic_count: int, free_nic_mask: int) -> int:
-        """Return `free_nic_mask` without the NICs of lower quality than all of its `nic_count` best NICs."""
-        grades = sorted(grade for nic, grade in enumerate(self.nic_grade) if free_nic_mask >> nic & 1)[:nic_count]
-        return free_nic_mask & ~sum(
-            1 << nic for nic, grade in enumerate(self.nic_grade) if grade > max(grades, default=0)
-        )
+    def nics_on_same_ports(self, nic_mask: int) -> int:
+        """Return the mask of all NICs on the physical ports of those in `nic_mask`."""
+        return sum(port for port in self.ports if port & nic_mask) if self.has_shared_ports else nic_mask
 
     def nic_preference_rank(self, gpu: int, nic: int) -> int:
         """Return a NIC's position among the NICs paired with a GPU, in order of preference. Any other NIC sorts last."""
@@ -95,12 +95,24 @@ class Wiring:
 
 def build_wiring(machine: nodes.NodeTopology) -> Wiring:
     """Build a node's graph, and tabulate the routes between its devices."""
-    routes = node_graphs.DeviceRoutes(node_graphs.build_device_graph(machine))
+    ports = _nic_masks_by_port(machine)
+    first = [machine.nics[first_nic(port)] for port in ports.values()]
+    column = {port: position for position, port in enumerate(ports)}
+    columns = [column[_port_of(nic)] for nic in machine.nics]
+    physical = replace(machine, nics=tuple(replace(nic, index=position) for position, nic in enumerate(first)))
+    routes = node_graphs.DeviceRoutes(node_graphs.build_device_graph(physical))
     gpus, nics = routes.vertices_of_kind("gpu"), routes.vertices_of_kind("nic")
-    graded = machine.nics if machine.has_nic_port_state else ()
-    grades = sorted(set(map(rails.nic_quality_sort_key, graded)))
-    aligned = [nics[nic.index] for nic in rails.nics_for_collectives(graded)] if graded else nics
-    paired = [rails.nics_paired_with_gpu(gpu, machine.gpus, graded) for gpu in machine.gpus if graded]
+    groups = _group_paired_nics_by_driver(physical)
+    paired = [
+        [nic for own in groups for nic in rails.nics_paired_with_gpu(gpu, machine.gpus, own)] for gpu in machine.gpus
+    ]
+    spare = {nics[nic.index] for own in groups for nic in own}
+    spare -= {nics[nic.index] for own in groups for nic in rails.nics_for_collectives(own)}
+    slower = spare - {nics[nic.index] for nic in physical.nics if nic.network == devices.HOST_NETWORK}
+    aligned = [nic for nic in nics if nic not in spare]
+
+    def by_nic(by_port: Iterable[int]) -> tuple[int, ...]:
+        return tuple(map(tuple(by_port).__getitem__, columns))
 
     def points(a: str, b: str) -> int:
         apart, numas = routes.pcie_distance(a, b), (routes.numa_node_of(a), routes.numa_node_of(b))
@@ -108,6 +120,8 @@ def build_wiring(machine: nodes.NodeTopology) -> Wiring:
         return SAME_SOCKET if on_one_socket else CLOSENESS[apart]
 
     def nic_loss(gpu: str, nic: str) -> int:
+        if nic in slower:
+            return distance_losses.SLOWER_NIC
         on_one_socket = distance_losses.NIC_ON_SAME_SOCKET[routes.pcie_distance(gpu, nic)]
         return on_one_socket if points(gpu, nic) else distance_losses.NIC_ON_OTHER_SOCKET
 
@@ -118,26 +132,48 @@ def build_wiring(machine: nodes.NodeTopology) -> Wiring:
         edge_mbps=tuple(tuple(routes.gpu_to_gpu_mb_s(a, b) for b in gpus) for a in gpus),
         nvlink_mbps=tuple(tuple(routes.nvlink_mb_s(a, b) for b in gpus) for a in gpus),
         closeness=tuple(tuple(points(a, b) for b in gpus) for a in gpus),
-        nic_distance=tuple(tuple(int(routes.pcie_distance(gpu, nic)) for nic in nics) for gpu in gpus),
+        nic_distance=tuple(by_nic(int(routes.pcie_distance(gpu, nic)) for nic in nics) for gpu in gpus),
         nic_closeness=tuple(max((points(gpu, nic) for nic in aligned), default=0) for gpu in gpus if nics),
-        nic_mbps=tuple(map(routes.pcie_slot_mb_s, nics)),
+        nic_mbps=by_nic(map(routes.pcie_slot_mb_s, nics)),
         slot_mbps=tuple(map(routes.pcie_slot_mb_s, gpus)),
         sockets=tuple(sum(1 << gpu for gpu in socket) for socket in sockets),
-        nic_loss=tuple(tuple(nic_loss(gpu, nic) for nic in nics) for gpu in gpus),
-        nic_grade=tuple(grades.index(rails.nic_quality_sort_key(nic)) for nic in graded),
-        paired_nics=tuple(tuple(nic.index for nic in own) for own in paired),
+        nic_loss=tuple(by_nic(nic_loss(gpu, nic) for nic in nics) for gpu in gpus),
+        ports=tuple(ports.values()),
+        paired_nics=tuple(tuple(first[nic.index].index for nic in own) for own in paired if groups),
         switched=routes.switched,
     )
+
+
+def first_nic(nic_mask: int) -> int:
+    """Return the lowest index in a mask that is not empty."""
+    return (nic_mask & -nic_mask).bit_length() - 1
+
+
+def _port_of(nic: devices.Nic) -> Hashable:
+    return (nic.driver, nic.port) if nic.port else nic.index
+
+
+def _nic_masks_by_port(machine: nodes.NodeTopology) -> dict[Hashable, int]:
+    masks: dict[Hashable, int] = defaultdict(int)
+    for nic in machine.nics:
+        masks[_port_of(nic)] |= 1 << nic.index
+    return masks
+
+
+def _group_paired_nics_by_driver(machine: nodes.NodeTopology) -> list[list[devices.Nic]]:
+    """Return the NICs that `rails` pairs with GPUs. Two drivers may publish the same port, so each is paired by itself."""
+    drivers = {nic.driver for nic in machine.nics if nic.driver} | ({""} if machine.has_nic_port_state else set())
+    return [[nic for nic in machine.nics if nic.driver == driver] for driver in sorted(drivers)]
 
 
 def hardware_layout_key(machine: nodes.NodeTopology) -> tuple[object, ...]:
     """Return a hashable key that is equal exactly for nodes with the same GPUs, NICs and interconnect layout."""
     places = _anonymized_pcie_paths(d for group in (machine.gpus, machine.nics) for d in group)
     gpus = tuple((g.model, g.numa, g.mig_enabled, g.mig_on_demand, g.shareable) for g in machine.gpus)
-    nics = tuple((nic.gbps, nic.numa, nic.rdma, nic.link_layer, nic.link_down, nic.driver) for nic in machine.nics)
+    nics = tuple((n.gbps, n.numa, n.rdma, n.link_layer, n.link_down, n.driver, n.network, n.port) for n in machine.nics)
     paired = (
         (_indices_by_pci_address(machine.gpus), _indices_by_pci_address(machine.nics))
-        if machine.has_nic_port_state
+        if _group_paired_nics_by_driver(machine)
         else ()
     )
     links = tuple(sorted((min(x.a, x.b), max(x.a, x.b), x.links, x.gbps) for x in machine.nvlinks))

@@ -17,8 +17,6 @@ from scheduler.core.snapshot import demands, snapshots, topologies
 
 type Ints = NDArray[np.int64]
 
-NIC_ORDER = tuple(range(nodes.MAX_NICS))
-
 
 def rule(priced: cost_rows.Rule, fleet: topologies.Topology) -> cost_rows.Rule:
     """Wrap a node scoring rule to score the GPUs that kube-scheduler's first-fit allocator picks, not the best ones.
@@ -58,7 +56,8 @@ class FirstFitRings(rings.PodSpeedTables):
         )
         if wanted.nics and wanted.rules is None:  # Under a constraint, the allocator skips the NICs that break it.
             free = wanted.free_matching_nic_masks(snapshot.nic_mask, nodes).tolist()
-            nics = np.array([first(NIC_ORDER, mask, wanted.nics) for mask in free], dtype=np.uint32)
+            lowest = [first(tuple(range(mask.bit_length())), mask, wanted.nics) for mask in free]
+            nics = np.array(lowest, dtype=snapshot.nic_mask.dtype)
             first_free = replace(first_free, nic_mask=_put(snapshot.nic_mask, nodes, nics))
         return rings.PodSpeedTables.pod_speed_on_nodes(self, first_free, wanted, nodes)
 

@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import cast
 
-from scheduler.core.model import causes, node_constraints, nodes, quantities, requests
+from scheduler.core.model import causes, node_constraints, quantities, requests
 from scheduler.core.model.resource_slices import vendors
 from scheduler.inputs.claims import device_catalog, needs, passthrough_requests
 from scheduler.inputs.claims.other_drivers import device_shares
@@ -104,7 +104,7 @@ def _beyond_limits(request: claims.Request, classes: Classes, catalog: device_ca
     if (driver := groups[0].devices[0].driver) in catalog.drivers:
         return f"those devices of {driver} that it does not plan as GPUs"
     if driver in vendors.NICS:
-        return f"NICs of {driver} beyond the first {nodes.MAX_NICS} of a node with GPUs"
+        return f"NICs of {driver} that are not on a node whose GPUs have a DRA driver"
     return (
         f"devices of {driver} that belong to no single node, or whose shared counters have groups or variable amounts"
     )

@@ -59,6 +59,11 @@ class PublishedDevice:
         )
 
     @property
+    def is_host_nic(self) -> bool:
+        """Return whether the device is a port of a front-end or storage network."""
+        return isinstance(self.real, devices.Nic) and self.real.network == devices.HOST_NETWORK
+
+    @property
     def sort(self) -> str:
         """Return the GPU model of a GPU or partition, the product of a card, or "" for a NIC."""
         match self.real:
@@ -146,12 +151,16 @@ class ForeignDevices:
 
 @dataclass(frozen=True, slots=True)
 class DeviceFilter:
-    """The criteria that a device must meet: CEL selectors, minimum capacities and, optionally, a MIG profile or a kind."""
+    """The criteria that a device must meet: CEL selectors, minimum capacities and, optionally, a MIG profile or a kind.
+
+    `rails` is the count of a request that should get rails if it can; see `Catalog._with_rails_only`.
+    """
 
     selectors: tuple[str, ...]
     capacity: tuple[tuple[str, Fraction], ...] = ()
     profile: str = ""
     kind: str = ""
+    rails: int = 0
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -175,6 +184,8 @@ class Match:
         The `PublishedDevice.kind` of each device.
     are_cards : bool
         Whether all devices are cards of ``accelerator.muster.dev``.
+    has_host_nics : bool
+        Whether any device is a front-end or storage port.
     """
 
     devices: tuple[frozenset[str], ...]
@@ -184,6 +195,7 @@ class Match:
     profiles: tuple[str, ...] = ()
     kinds: frozenset[str] = frozenset()
     are_cards: bool = False
+    has_host_nics: bool = False
 
     @property
     def most(self) -> int:
@@ -325,7 +337,7 @@ class Catalog:
                 if not isinstance(error.__cause__, cel_device.IdentityRead):
                     raise
                 match = self._by_node(wanted, budget)
-            match = self._summarised(match)
+            match = self._summarised(self._with_rails_only(match, wanted.rails) if wanted.rails else match)
         except SelectorError as error:
             match = Match((), frozenset(), problem=error)
         return self._matches.setdefault(wanted, match)
@@ -340,6 +352,29 @@ class Catalog:
         """Return the matching devices of each group of identical nodes, without the NICs of network drivers."""
         return [names - device_set.attached for device_set, names in zip(self.device_sets, match.devices, strict=True)]
 
+    def _with_rails_only(self, match: Match, count: int) -> Match:
+        """Drop the front-end and storage ports from a match, unless the request itself selects them.
+
+        It does so on a node where it matches nothing else, and everywhere if no node has `count` other matching NICs.
+        """
+
+        def narrowed(device_set: DeviceSet, names: frozenset[str]) -> frozenset[str]:
+            return frozenset(name for name in names if not device_set.devices[name].is_host_nic)
+
+        rails = list(map(narrowed, self.device_sets, match.devices, strict=True))
+        if max(map(len, rails), default=0) < count:
+            return match
+        own = {
+            node: narrowed(device_set, match.own[node]) or match.own[node]
+            for device_set, alike in zip(self.device_sets, self.machines, strict=True)
+            for node in (machine.topology.name for machine in alike if match.own)
+        }
+        every = (
+            frozenset[str]().union(*(own[each.topology.name] for each in alike)) if own else some or names
+            for some, names, alike in zip(rails, match.devices, self.machines, strict=True)
+        )
+        return replace(match, devices=tuple(every), own=own)
+
     def _summarised(self, match: Match) -> Match:
         own = zip(self.device_sets, match.devices, strict=True)
         suit = [device_set.devices[name] for device_set, names in own for name in names]
@@ -347,7 +382,8 @@ class Catalog:
         sizes = sorted({(part.memory_slices, part.compute, part.name) for part in parts})
         profiles = tuple(dict.fromkeys(name for *_, name in sizes)) if len(parts) == len(suit) else ()
         are_cards = bool(suit) and all(device.is_card for device in suit)
-        return replace(match, profiles=profiles, kinds=frozenset(device.kind for device in suit), are_cards=are_cards)
+        kinds, has_host_nics = frozenset(device.kind for device in suit), any(device.is_host_nic for device in suit)
+        return replace(match, profiles=profiles, kinds=kinds, are_cards=are_cards, has_host_nics=has_host_nics)
 
     def _match_by_device_set(self, wanted: DeviceFilter, budget: budgets.Budget) -> Match:
         seen = _Evaluation({name for name, _ in wanted.capacity}, budget)
@@ -490,7 +526,9 @@ def _remote(
 
 
 def _key(machine: node_devices.NodeDevices) -> Key:
-    return machine.driver, *machine.contents
+    # An administrator can name other rails on nodes whose network drivers publish the same.
+    networks = tuple(nic.network for nic in machine.topology.nics) if machine.nic_drivers else ()
+    return machine.driver, networks, *machine.contents
 
 
 def _decode_device_set(machine: node_devices.NodeDevices) -> DeviceSet:

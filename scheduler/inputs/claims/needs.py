@@ -15,7 +15,7 @@ type Classes = Mapping[str, device_classes.DeviceClass]
 
 UNSUITED = "no device in the cluster matches its class and selectors"
 
-PLAIN = {"gpu": {"type"}, "mig": {"type", "profile"}, "nic": {"type"}}
+PLAIN = {"gpu": {"type"}, "mig": {"type", "profile"}, "nic": {"type", "network"}}
 """For each device kind, the attributes that a selector can read without restricting the model."""
 
 
@@ -67,6 +67,8 @@ class Need:
         Whether it matches only cards of ``accelerator.muster.dev``.
     cards : tuple of (str, int)
         For the kind ``accelerator``, how many of the `count` cards are of each product.
+    is_for_host_nics : bool
+        Whether it matches front-end or storage ports. Otherwise `closed` need not list them.
     derived : tuple of (str, str)
         The request's derived attributes.
     of_other : Request or None
@@ -86,6 +88,7 @@ class Need:
     sized: bool = True
     config: sharing_configs.Config | None = field(default=None, hash=False)
     is_for_cards: bool = False
+    is_for_host_nics: bool = field(default=False, kw_only=True)
     cards: tuple[tuple[str, int], ...] = ()
     derived: tuple[tuple[str, str], ...] = ()
     of_other: claims.Request | None = field(default=None, hash=False)
@@ -128,7 +131,7 @@ def listed(wanted: Sequence[Need], remark: Callable[[Need], str] = lambda _: "")
 
 def select_different_devices(wanted: Sequence[Need]) -> bool:
     """Return whether requests exclude different GPUs or NICs of some node."""
-    return len({tuple(name for name in need.closed if "/" in name) for need in wanted}) > 1
+    return len({(need.is_for_host_nics, *(name for name in need.closed if "/" in name)) for need in wanted}) > 1
 
 
 def choices_of(
@@ -332,6 +335,8 @@ def _of_filter(
     name: str, request: claims.Request, wanted: device_catalog.DeviceFilter, milli: int, catalog: device_catalog.Catalog
 ) -> tuple[Need, ...]:
     """Resolve a request that matches at most one MIG profile into device kind, models and count, or raise `RequestError`."""
+    if request.mode != "All" and catalog.match(wanted).has_host_nics:
+        wanted = replace(wanted, rails=request.count)
     where, match = place(name, request.name), catalog.match(wanted)
     if wanted not in catalog.meanings:
         _check_capacity(where, request, wanted, catalog)
@@ -354,6 +359,7 @@ def _of_filter(
         wanted=wanted,
         closed=closed,
         is_for_cards=match.are_cards,
+        is_for_host_nics=match.has_host_nics,
         derived=request.derived,
     )
     is_all = request.mode == "All"
@@ -549,7 +555,7 @@ def _closed(where: str, kind: Kind, match: device_catalog.Match, catalog: device
     for device_set, names, machines in zip(catalog.device_sets, match.devices, catalog.machines, strict=True):
         alike: dict[str, set[str]] = {}
         for name, rival in _rivals(device_set, kind.kind, kind.profile):
-            if rival.sort in kind.models:
+            if rival.sort in kind.models and (match.has_host_nics or not rival.is_host_nic):
                 alike.setdefault(rival.real.gpu.name if isinstance(rival.real, Partition) else name, set()).add(name)
         if kind.kind == "gpu":
             alike |= {name: {name} for name, model in device_set.unpublished.items() if model in kind.models}

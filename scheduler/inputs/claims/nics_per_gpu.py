@@ -70,14 +70,10 @@ def _stocks(need: needs.Need, catalog: device_catalog.Catalog) -> Iterator[tuple
     match = catalog.match(need.wanted)
     for device_set, names, machines in zip(catalog.device_sets, match.devices, catalog.machines, strict=True):
         nics = [nic for name in names if isinstance(nic := device_set.devices[name].real, devices.Nic)]
-        ports = len({_port_of(nic, device_set) for nic in nics})
+        ports = len({(nic.driver, nic.port or nic.device_name) for nic in nics})
         for own in machines:
             usable = names.difference(device_set.attached, (name for name, _ in own.taints))
             yield own.topology, len(nics), ports, bool(usable)
-
-
-def _port_of(nic: devices.Nic, device_set: device_catalog.DeviceSet) -> str:
-    return nic.device_name
 
 
 def choose_shared(

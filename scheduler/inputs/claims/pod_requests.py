@@ -498,6 +498,7 @@ def _merged(where: str, wanted: Sequence[needs.Need], is_on_one_gpu: bool = Fals
         no_mig_mode=any(sharing_configs.time_slice_index_of_config(need.config) for need in gpus),
         mig=profile if kind == "mig" else "",
         nics=sum(need.count for need in nics),
+        accepts_host_nics=any(need.is_for_host_nics for need in nics),
         gpu_models=models or (),
         accelerators=tuple(sorted(cards.items())),
         nodes=node_constraints.NodeConstraints(closed=tuple(sorted(closed))),

@@ -13,7 +13,7 @@ from scheduler.inputs.cluster import caches, claimed_resources, ownership_rules
 from scheduler.inputs.objects import claims, device_classes, extended_claims, namespaces, node_selection, pods
 from scheduler.inputs.workloads import operators
 
-NON_GPU_DEVICE_CLASSES = ("nic.muster.dev", "accelerator.muster.dev")
+NON_GPU_DEVICE_CLASSES = ("nic.muster.dev", "host-nic.muster.dev", "accelerator.muster.dev")
 """The DeviceClasses of Muster's driver whose devices do not need the GPU driver."""
 
 MIRROR_POD = "kubernetes.io/config.mirror"

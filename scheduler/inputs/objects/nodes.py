@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.core.model import names, node_constraints, plugin_resources, quantities
+from scheduler.core.model import names, nic_networks, node_constraints, plugin_resources, quantities
 from scheduler.inputs.objects import images, node_selection, pod_resources
 
 MAX_AMOUNT = pod_resources.MAX_AMOUNT >> 2
@@ -65,6 +65,8 @@ class Node:
         The large images that the node has.
     ignored_signals : tuple of str
         The entries of the annotation `names.IGNORE_SIGNALS`.
+    rail_patterns : tuple of str
+        The entries of the annotation `names.RAILS`.
     silent : bool
         Whether the kubelet has stopped reporting, so that the Ready condition is Unknown.
     unreachable_since : str
@@ -100,6 +102,7 @@ class Node:
     faults_cleared: str = ""
     image_names: frozenset[str] = frozenset()
     ignored_signals: tuple[str, ...] = ()
+    rail_patterns: tuple[str, ...] = field(default=(), kw_only=True)
     created: str = field(default="", compare=False)
     silent: bool = False
     unreachable_since: str = ""
@@ -165,6 +168,7 @@ def read(item: JsonObject) -> Node:
             conditions=tuple(sorted(conditions.values())),
             faults_cleared=notes.get(names.FAULTS_CLEARED, ""),
             ignored_signals=tuple(notes.get(names.IGNORE_SIGNALS, "").replace(",", " ").split()),
+            rail_patterns=nic_networks.parse_rail_patterns(notes.get(names.RAILS, "")),
             created=metadata.get("creationTimestamp") or "",
             image_names=images.of_node(status),
             features=tuple(status.get("declaredFeatures") or ()),

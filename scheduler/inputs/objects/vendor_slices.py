@@ -5,7 +5,7 @@ from dataclasses import replace
 from functools import lru_cache
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.core.model.resource_slices import fields, vendors, whole_reader
+from scheduler.core.model.resource_slices import fields, network_reader, vendors, whole_reader
 from scheduler.inputs.objects import node_devices, resource_slices
 from scheduler.inputs.objects.resource_slices import Content, ResourceSlice
 
@@ -73,17 +73,23 @@ def has_lost_attributes(name: str, before: Entries, current: Entries) -> bool:
     return not had <= has
 
 
-def with_nics(machine: node_devices.NodeDevices, entries: Entries, in_use: Container[str]) -> node_devices.NodeDevices:
+def with_nics(
+    machine: node_devices.NodeDevices, entries: Entries, in_use: Container[str], rail_patterns: Sequence[str]
+) -> node_devices.NodeDevices:
     """Return the node with the NICs of network drivers added, or unchanged if any of them is unreadable."""
     try:
-        return _with_nics(machine, entries, in_use)
+        return _with_nics(machine, entries, in_use, rail_patterns)
     except ValueError:
         return machine
 
 
-def _with_nics(machine: node_devices.NodeDevices, entries: Entries, in_use: Container[str]) -> node_devices.NodeDevices:
+def _with_nics(
+    machine: node_devices.NodeDevices, entries: Entries, in_use: Container[str], rail_patterns: Sequence[str]
+) -> node_devices.NodeDevices:
     items = [_item(driver, [entry]) for driver, entry in entries.values()]
-    topology = whole_reader.with_network_driver_nics(machine.topology, fields.parse_devices(items), in_use)
+    topology = network_reader.with_network_driver_nics(
+        machine.topology, fields.parse_devices(items), in_use, rail_patterns
+    )
     drivers = {nic.device_name: nic.driver for nic in topology.nics if nic.driver}
     shared, identities = [], dict(machine.identities)
     for name, driver in drivers.items():

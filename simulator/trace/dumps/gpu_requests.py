@@ -28,7 +28,9 @@ WHOLE = (*plugin_resources.WHOLE_DEVICE_RESOURCES, "muster.dev/gpu")
 DEVICE_TYPES = {
     **dict.fromkeys((*vendors.PLANNED, "shared.muster.dev", "nvlink.muster.dev"), "gpu"),
     **dict.fromkeys(("mig.nvidia.com", "mig.muster.dev"), "mig"),
-    **dict.fromkeys((*vendors.NICS, "nic.muster.dev", "compute-domain-default-channel.nvidia.com"), "nic"),
+    **dict.fromkeys(
+        (*vendors.NICS, "nic.muster.dev", "host-nic.muster.dev", "compute-domain-default-channel.nvidia.com"), "nic"
+    ),
 }
 """What the DeviceClasses that come with the drivers select."""
 

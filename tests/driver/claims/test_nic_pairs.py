@@ -207,7 +207,7 @@ def test_the_pairs_are_as_near_as_the_best_of_all_assignments_and_use_every_rail
 
 
 def test_a_front_end_port_is_named_only_if_the_container_has_no_rail():
-    machine = real_servers.SERVERS["dell-xe9680"].topology()
+    machine = real_servers.SERVERS["dell-xe9680"].published("node")
     gpu, rail, front_end = machine.gpus[4], machine.nics[0], machine.nics[-1]
     assert nic_pairs.describe_container(machine, [gpu], [front_end, rail])[nic_pairs.NICS] == rail.name
     assert nic_pairs.describe_container(machine, [gpu], [front_end])[nic_pairs.NICS] == front_end.name

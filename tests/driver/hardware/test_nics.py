@@ -44,7 +44,8 @@ def shape_of(machine: nodes.NodeTopology) -> shapes.NodeShape:
 
 
 def planned(machine: nodes.NodeTopology, gpus: int, count: int = 1, taken: int = 0) -> list[str]:
-    mask = shape_of(machine).best_free_nic_mask(gpus, count, (1 << len(machine.nics)) - 1 & ~taken)
+    offered = sum(1 << nic.index for nic in machine.nics if nic.network != "host")
+    mask = shape_of(machine).best_free_nic_mask(gpus, count, offered & ~taken)
     return [nic.name for nic in machine.nics if mask >> nic.index & 1]
 
 
@@ -99,13 +100,13 @@ def test_functions_for_management_are_not_published(node: hosts.Host) -> None:
     assert found.problems == ()
 
 
-def test_a_slower_nic_is_given_only_when_no_rail_is_free(node: hosts.Host) -> None:
+def test_a_slower_nic_is_no_rail_even_beside_a_gpu(node: hosts.Host) -> None:
     node.gpus("a100-pcie-pairs", [(f"0000:{bus:02x}:01.0", 0, "") for bus in (0, 0x40, 0x80, 0xC0)])
     node.connectx(("0000:00:02.0", 0, ""), "mlx5_0", 25, "Ethernet")
     node.connectx(("0000:c0:02.0", 0, ""), "mlx5_1", 200)
     machine = scheduled(node)
     assert rails(machine) == ["mlx5_1"] * 4
-    assert planned(machine, 0b1, taken=0b10) == ["mlx5_0"]
+    assert [nic.network for nic in machine.nics] == ["host", "rail"]
     assert shape_of(machine).inter_node_mb_s(0b1) == 24_000, "the rail, through the slot"
 
 
@@ -124,13 +125,15 @@ def test_a_constraint_is_met_with_a_rail_where_it_can_be(node: hosts.Host, disti
     assert grant.nic_mask == 0b10
 
 
-def test_without_rdma_the_fastest_ethernet_with_a_link_is_the_rail(node: hosts.Host) -> None:
+def test_a_node_without_rdma_offers_all_its_nics_and_the_fastest_first(node: hosts.Host) -> None:
     node.gpus("a100-pcie-pairs", [(f"0000:{bus:02x}:01.0", 0, "") for bus in (0, 0x40, 0x80, 0xC0)])
     for slot, (mbps, state) in enumerate(((1000, "up"), (0xFFFFFFFF, "unknown"), (-1, "down"), (25_000, "up"))):
         node.onboard((f"0000:00:1{slot}.0", 0, ""), f"eno{slot}", mbps, state)
     machine = scheduled(node)
     assert [(nic.gbps, nic.link_down) for nic in machine.nics] == [(1, False), (0, False), (0, True), (25, False)]
     assert rails(machine) == ["eno3"] * 4
+    assert {nic.network for nic in machine.nics} == {"general"}
+    assert planned(machine, 0b1, taken=0b1000) == ["eno0"]
 
 
 @pytest.mark.parametrize("state", ["1: DOWN", "2: INIT", "3: ARMED"])
@@ -176,6 +179,64 @@ async def test_links_are_followed_while_the_driver_runs(node: hosts.Host) -> Non
         assert [each.health for each in health.current() if each.device == "nic-2"] == [wanted]
 
 
+def networks(inventory: inventories.Inventory, network: str = "rail") -> list[str]:
+    return [nic.name for nic in inventory.published.nics if nic.network == network]
+
+
+@pytest.mark.regression
+async def test_the_front_end_does_not_become_a_rail_when_the_rails_fail(node: hosts.Host) -> None:
+    probe = hosts.azure(node).probe()
+    inventory = await inventories.Inventory.take(probe, known_devices.File(node.folder))
+    for state, gbps in (("1: DOWN", 10), ("4: ACTIVE", 50)):
+        for name in EIGHT:
+            node.port(name, state, gbps)
+        await inventory.refresh()
+        restarted = await inventories.Inventory.take(probe, known_devices.File(node.folder))
+        assert networks(inventory, "host") == networks(restarted, "host") == ["an0"]
+    probe.close()
+
+
+async def test_rails_that_come_up_late_replace_the_front_end(node: hosts.Host) -> None:
+    hosts.azure(node)
+    for name in EIGHT:
+        node.port(name)
+    probe = node.probe()
+    inventory = await inventories.Inventory.take(probe)
+    assert networks(inventory) == ["an0"]
+    for name in EIGHT:
+        node.port(name, "4: ACTIVE", 400)
+    await inventory.refresh()
+    probe.close()
+    assert networks(inventory) == EIGHT
+
+
+async def test_an_administrator_names_the_rails_while_the_driver_runs(node: hosts.Host) -> None:
+    hosts.hgx(node).ethernet(f"sys/devices/{hosts.switch(0x80, 1)}/0000:84:00.0", "ibp132s0", 400_000)
+    probe, patterns = node.probe(), [()]
+    inventory = await inventories.Inventory.take(probe, known_devices.File(node.folder), lambda: patterns[-1])
+    assert networks(inventory) == EIGHT
+    patterns.append(("ib[01]", "0000:34:*", "ibp132s0"))
+    await inventory.refresh()
+    assert networks(inventory) == ["ib0", "ib1", "ib2", "ib7"]
+    before_the_node_is_read = await inventories.Inventory.take(probe, known_devices.File(node.folder))
+    assert networks(before_the_node_is_read) == networks(inventory)
+    patterns.append(("none",))
+    await inventory.refresh()
+    probe.close()
+    assert networks(inventory, "general") == EIGHT
+
+
+@pytest.mark.parametrize(("dpus", "wanted"), [(2, 4), (6, 6)])
+def test_dpus_as_fast_as_the_other_cards_are_rails_only_if_most_cards_are_dpus(
+    node: hosts.Host, dpus: int, wanted: int
+) -> None:
+    node.gpus("a100-pcie-pairs", [(f"0000:{bus:02x}:01.0", 0, "") for bus in (0, 0x40, 0x80, 0xC0)])
+    for i in range(6):
+        own = node.function(f"0001:{i:02x}:00.0", "15b3:a2dc" if i >= 6 - dpus else "15b3:1021", kind="0x020000")
+        node.rdma(own, f"mlx5_{i}", 400, "Ethernet")
+    assert [nic.name for nic in scheduled(node).nics if nic.network == "rail"] == [f"mlx5_{i}" for i in range(wanted)]
+
+
 async def test_a_nic_that_a_release_published_stays_while_a_prepared_claim_has_it(node: hosts.Host) -> None:
     node.onboard(("0000:05:00.0", 0, ""), "eno1")
     node.connectx(("0000:c5:00.0", 0, ""), "mlx5_0", 200)
@@ -192,7 +253,9 @@ async def test_a_nic_that_a_release_published_stays_while_a_prepared_claim_has_i
 def test_nodes_of_released_drivers_are_planned_as_before(node: hosts.Host) -> None:
     slices = node_slices.encode_node_as_slices(hosts.azure(node).discover().topology)
     for device in slices[0]["spec"]["devices"]:
-        device["attributes"] = {key: value for key, value in device["attributes"].items() if key[:4] != "link"}
+        device["attributes"] = {
+            key: value for key, value in device["attributes"].items() if key[:4] not in ("link", "netw")
+        }
     machine = node_slices.decode_node_from_slices(slices)
     assert [machine.nic_paired_with_gpu(gpu) for gpu in range(8)] == [0, 5, 6, 7, 1, 2, 3, 4]
     assert [planned(machine, 1 << gpu) for gpu in range(8)] == [["ib4"]] * 4 + [["ib0"]] * 4

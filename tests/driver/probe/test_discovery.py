@@ -121,15 +121,13 @@ def test_more_gpus_than_are_supported_are_told(opened: object, monkeypatch: pyte
         probe.discover()
 
 
-def test_nics_beyond_the_most_are_told(opened: object, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_nic_is_published(opened: object) -> None:
     built = fixture("dgx-1v")
     more = tuple(devices.Nic(i, f"mlx5_{i}", 100, f"0000:{0xC0 + i:02x}:00.0") for i in range(4, 34))
-    with monkeypatch.context() as patched:
-        patched.setattr(nodes, "MAX_NICS", 64)
-        probe = opened(replace(built, nics=(*built.nics, *(replace(nic, pcie_root="pci0000:c0") for nic in more))))
+    probe = opened(replace(built, nics=(*built.nics, *(replace(nic, pcie_root="pci0000:c0") for nic in more))))
     seen = probe.discover()
-    assert [nic.name for nic in seen.topology.nics] == [f"mlx5_{i}" for i in range(32)]
-    assert seen.problems == ("34 NICs, at most 32 are published; left out: mlx5_32, mlx5_33",)
+    assert [nic.name for nic in seen.topology.nics] == [f"mlx5_{i}" for i in range(34)]
+    assert seen.problems == ()
 
 
 def test_device_nodes_have_the_numbers_of_the_kernel_and_not_ours(opened: object, tmp_path: Path) -> None:

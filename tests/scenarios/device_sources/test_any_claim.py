@@ -16,9 +16,9 @@ from tests.testbed.fleet.vendor_slices import DRANET, NUMA, NVIDIA, ROOT
 pytestmark = [pytest.mark.slow, pytest.mark.regression]
 
 H100 = catalog.build_node_of_model("hgx-h100", "n")
-SRIOV, CPUS = "sriovnetwork.k8snetworkplumbingwg.io", "cpu.kubernetes.io"
+UNKNOWN, CPUS = "functions.example.com", "cpu.kubernetes.io"
 SLICES, CLASSES = "resourceslices.resource.k8s.io", "deviceclasses.resource.k8s.io"
-GPU, FUNCTION = exactly("gpu", NVIDIA), exactly("function", SRIOV)
+GPU, FUNCTION = exactly("gpu", NVIDIA), exactly("function", UNKNOWN)
 
 
 @pytest.fixture
@@ -110,7 +110,7 @@ def test_lists_match_if_they_have_a_common_element_and_differ_if_they_have_none(
 @pytest.mark.parametrize("match", ["", ROOT])
 def test_each_gpu_gets_a_function_of_the_card_beside_it(play, match):
     async def scene(cluster):
-        await add_node(cluster, "n", {NVIDIA: gpus(), SRIOV: functions(8)})
+        await add_node(cluster, "n", {NVIDIA: gpus(), UNKNOWN: functions(8)})
         await submit(cluster, "job", GPU, FUNCTION, match=match, size=8)
         roots = {entry["name"]: entry["attributes"][ROOT] for entry in (*gpus(), *functions(8))}
         assert len({function for _, function in devices(cluster, "job")}) == 8
@@ -122,14 +122,14 @@ def test_each_gpu_gets_a_function_of_the_card_beside_it(play, match):
 @pytest.mark.parametrize("new_leader", [False, True])
 def test_a_function_is_given_once_and_a_preemptor_waits_until_it_is_free(play, new_leader):
     async def scene(cluster):
-        await add_node(cluster, "n", {NVIDIA: gpus(), SRIOV: [functions()[0], functions()[7]]})
+        await add_node(cluster, "n", {NVIDIA: gpus(), UNKNOWN: [functions()[0], functions()[7]]})
         await submit(
             cluster,
             "first",
             GPU,
             exactly(
                 "function",
-                SRIOV,
+                UNKNOWN,
                 1,
                 f"device.attributes['resource.kubernetes.io'].pcieRoot == '{H100.gpus[0].pcie_root}'",
             ),
@@ -153,11 +153,11 @@ def test_a_function_is_given_once_and_a_preemptor_waits_until_it_is_free(play, n
 
 def test_a_function_that_kube_scheduler_has_allocated_is_not_given_again(play):
     async def scene(cluster):
-        await add_node(cluster, "n", {NVIDIA: gpus(), SRIOV: [functions()[0], functions()[7]]})
+        await add_node(cluster, "n", {NVIDIA: gpus(), UNKNOWN: [functions()[0], functions()[7]]})
         await submit(cluster, "early", GPU)
         cluster.create(CLAIMS, {"metadata": {"name": "theirs"}, "spec": {"devices": {"requests": [FUNCTION]}}})
         term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n"]}]}
-        row = {"request": "function", "driver": SRIOV, "pool": "n", "device": "vf-0-0"}
+        row = {"request": "function", "driver": UNKNOWN, "pool": "n", "device": "vf-0-0"}
         allocation = {"devices": {"results": [row]}, "nodeSelector": {"nodeSelectorTerms": [term]}}
         cluster.patch(CLAIMS, "theirs", {"status": {"allocation": allocation}}, "status")
         await submit(cluster, "job", GPU, FUNCTION)
@@ -168,11 +168,11 @@ def test_a_function_that_kube_scheduler_has_allocated_is_not_given_again(play):
 
 def test_a_gang_starts_when_a_node_with_the_other_driver_joins(play):
     async def scene(cluster):
-        await add_node(cluster, "a", {NVIDIA: gpus(), SRIOV: functions()[:1]})
+        await add_node(cluster, "a", {NVIDIA: gpus(), UNKNOWN: functions()[:1]})
         await add_node(cluster, "b", {NVIDIA: gpus()})
         await submit(cluster, "job", GPU, FUNCTION, match=ROOT, size=2)
         assert not devices(cluster, "job")
-        await add_node(cluster, "c", {NVIDIA: gpus(), SRIOV: functions()[7:]})
+        await add_node(cluster, "c", {NVIDIA: gpus(), UNKNOWN: functions()[7:]})
         await asyncio.sleep(10)
         assert sorted(scenarios.nodes_of(cluster, "job")) == ["a", "c"]
 
@@ -200,13 +200,13 @@ def test_cpus_are_counted_as_their_driver_spells_them_also_in_fractions(play, dr
 
 def test_a_device_of_no_single_node_is_refused_as_a_limit_of_muster(play):
     async def scene(cluster):
-        await add_node(cluster, "n", {NVIDIA: gpus(), SRIOV: []})
-        item = vendor_slices.resource_slice(SRIOV, "fabric", functions())
+        await add_node(cluster, "n", {NVIDIA: gpus(), UNKNOWN: []})
+        item = vendor_slices.resource_slice(UNKNOWN, "fabric", functions())
         del item["spec"]["nodeName"]
         cluster.create(SLICES, item | {"spec": item["spec"] | {"allNodes": True}})
         await submit(cluster, "job", GPU, FUNCTION)
         [note] = {event["message"] for event in cluster.of("events") if event["reason"] == "GangInvalid"}
-        assert "Muster allocates a claim as a whole, and cannot allocate devices of sriov" in note
+        assert "Muster allocates a claim as a whole, and cannot allocate devices of functions" in note
 
     play(scene)
 
@@ -253,10 +253,10 @@ def test_a_share_takes_a_whole_gpu_once_its_pod_may_use_a_node_without_sharing(p
 )
 def test_untried_groupings_of_shares_are_reported_as_a_limit_of_muster(play, shares, words):
     async def scene(cluster):
-        await add_node(cluster, "n", {NVIDIA: vendor_slices.nvidia_shared(H100), SRIOV: functions()})
+        await add_node(cluster, "n", {NVIDIA: vendor_slices.nvidia_shared(H100), UNKNOWN: functions()})
         asked = (SHARE | {"name": name} for name in shares)
         tie = {"matchAttribute": ROOT, "requests": ["a", "functions"]}  # Each root has only one function.
-        claim = {"requests": [*asked, exactly("functions", SRIOV, 2)], "constraints": [tie]}
+        claim = {"requests": [*asked, exactly("functions", UNKNOWN, 2)], "constraints": [tie]}
         cluster.create(TEMPLATES, {"metadata": {"name": "shares"}, "spec": {"spec": {"devices": claim}}})
         pod = live.pod("job-0", "job", 1, "shares")
         pod["metadata"]["labels"] = {"gang": "job", names.TENANT: "a"}

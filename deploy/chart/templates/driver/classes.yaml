@@ -57,6 +57,7 @@ spec:
           device.driver == "gpu.muster.dev" && device.attributes["gpu.muster.dev"].type == "gpu"
           && "nvlinkIsland" in device.attributes["gpu.muster.dev"]
 ---
+# The rails, and all NICs of a node without rails. During an upgrade, some drivers publish no network yet.
 apiVersion: resource.k8s.io/v1
 kind: DeviceClass
 metadata:
@@ -64,7 +65,21 @@ metadata:
 spec:
   selectors:
     - cel:
-        expression: device.driver == "gpu.muster.dev" && device.attributes["gpu.muster.dev"].type == "nic"
+        expression: >-
+          device.driver == "gpu.muster.dev" && device.attributes["gpu.muster.dev"].type == "nic"
+          && !("network" in device.attributes["gpu.muster.dev"] && device.attributes["gpu.muster.dev"].network == "host")
+---
+# The ports of the front-end and storage networks.
+apiVersion: resource.k8s.io/v1
+kind: DeviceClass
+metadata:
+  name: host-nic.muster.dev
+spec:
+  selectors:
+    - cel:
+        expression: >-
+          device.driver == "gpu.muster.dev" && device.attributes["gpu.muster.dev"].type == "nic"
+          && "network" in device.attributes["gpu.muster.dev"] && device.attributes["gpu.muster.dev"].network == "host"
 ---
 apiVersion: resource.k8s.io/v1
 kind: DeviceClass

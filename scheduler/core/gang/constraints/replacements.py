@@ -12,6 +12,8 @@ from functools import reduce
 from operator import or_
 from types import MappingProxyType
 
+import numpy as np
+
 from scheduler.core.gang.constraints import label_segments, label_values
 from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import (
@@ -290,7 +292,8 @@ def _prefer_nics_of_running_pods(
     if not running_nic_mask or not any(grant.nic_mask & ~running_nic_mask for grant in placement.grants):
         return placement
     fleet, narrowed = search.snapshot.topology, search.snapshot.copy()
-    narrowed.nic_mask &= running_nic_mask
+    rails = [shape.tables.wires.nics_on_same_ports(running_nic_mask) for shape in fleet.shapes]
+    narrowed.nic_mask &= np.array(rails, dtype=narrowed.nic_mask.dtype)[fleet.shape]
     other = label_values.place_under_label_rules(search.with_snapshot(narrowed), placement.gang, running=running_pods)
     if (
         isinstance(other, reasons.Rejection)

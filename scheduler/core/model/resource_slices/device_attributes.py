@@ -149,6 +149,8 @@ def build_nic_entry(context: NodeContext, nic: devices.Nic) -> Entry:
         "rdma": {"bool": nic.rdma},
         "linkLayer": _string_attribute(nic.link_layer),
         "linkUp": {"bool": not nic.link_down},
+        "network": _string_attribute(nic.network),
+        "dpu": {"bool": nic.is_dpu},
         "rail": _int_attribute(nic.index),
     }
     return _build_device_entry(nic.device_name, attributes)

@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from scheduler.core.model import devices, nodes
+from scheduler.core.model import devices, nic_networks, nodes
 from scheduler.core.model.resource_slices import device_attributes, fields, nvlink_peers
 
 ANNOTATION = "muster.dev/node"
@@ -57,7 +57,7 @@ def parse_node_topology(
     if len(position) != len(gpus):
         raise gpus[0].build_field_error("attributes.index", "two GPUs have the same index")
     try:
-        return nodes.NodeTopology(
+        machine = nodes.NodeTopology(
             name=name,
             machine=facts.get("machine", ""),
             gpus=tuple(_parse_gpu(d, i, facts, by_type["mig"]) for i, d in enumerate(gpus)),
@@ -78,6 +78,11 @@ def parse_node_topology(
         raise
     except (TypeError, ValueError) as error:
         raise fields.SliceError(f"pool {name}: {error}") from error
+    # The driver of release 0.8.0 publishes no networks.
+    is_unclassified = machine.has_nic_port_state and not any(d.string_attribute("network") for d in by_type["nic"])
+    if is_unclassified:
+        return dataclasses.replace(machine, nics=nic_networks.assign_networks(machine.gpus, machine.nics))
+    return machine
 
 
 def _first_gpu_attribute(published: Sequence[fields.PublishedDevice], name: str) -> str:
@@ -241,6 +246,8 @@ def _parse_nic(d: fields.PublishedDevice, index: int) -> devices.Nic:
         kept_name="" if d.name == f"nic-{index}" else d.name,
         link_layer=d.string_attribute("linkLayer"),
         link_down=not d.bool_attribute("linkUp", True),
+        network=d.string_attribute("network", devices.RAIL_NETWORK),
+        is_dpu=d.bool_attribute("dpu"),
     )
 
 

@@ -6,7 +6,7 @@ node.
 References
 ----------
 The kubelet plugins of ROCm/k8s-gpu-dra-driver, intel/intel-resource-drivers-for-kubernetes,
-kubernetes-sigs/dra-driver-google-tpu and kubernetes-sigs/dranet.
+kubernetes-sigs/dra-driver-google-tpu, kubernetes-sigs/dranet and k8snetworkplumbingwg/dra-driver-sriov.
 """
 
 from collections.abc import Mapping
@@ -30,12 +30,38 @@ class Vendor:
         Driver-specific attributes that differ from node to node, such as serial numbers.
     claim_size : str
         The attribute with the number of devices that a claim must take on a node, or "" for any number.
+    numa : str
+        The attribute with the NUMA node, if the standard one is missing.
     """
 
     product: tuple[str, ...] = ("productName", "model")
     other_types: tuple[str, ...] = ()
     identities: tuple[str, ...] = ()
     claim_size: str = ""
+    numa: str = "numaNode"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NetworkVendor(Vendor):
+    """The further attributes of a network driver. "" stands for one that it does not have.
+
+    Attributes
+    ----------
+    names : tuple of str
+        The names under which an administrator knows the port.
+    rdma, link_layer : str
+    port_address : str
+        The PCI address of a virtual function's physical port.
+    is_virtual, function_count : str
+        Whether the device is a virtual function, and how many of those a physical port has.
+    """
+
+    names: tuple[str, ...]
+    rdma: str
+    link_layer: str
+    port_address: str = ""
+    is_virtual: str = ""
+    function_count: str = ""
 
 
 ACCELERATORS = {
@@ -46,7 +72,25 @@ ACCELERATORS = {
 }
 """Drivers whose whole devices Muster plans as GPUs."""
 
-NICS = {"dra.net": Vendor(identities=("mac", "ipv4", "ipv6"))}
+NICS = {
+    "dra.net": NetworkVendor(
+        product=("pciDevice",),
+        identities=("mac", "ipv4", "ipv6"),
+        names=("ifName", "rdmaDevice"),
+        rdma="rdma",
+        link_layer="encapsulation",
+        is_virtual="isSriovVf",
+        function_count="sriovVfs",
+    ),
+    "sriovnetwork.k8snetworkplumbingwg.io": NetworkVendor(
+        product=("pfDeviceID",),
+        numa="dra.net/numaNode",
+        names=("PFName",),
+        rdma="rdmaCapable",
+        link_layer="linkType",
+        port_address="pfPciAddress",
+    ),
+}
 """Drivers whose PCI devices are a node's NICs, which slices do not say. Muster aligns these into rails across nodes.
 
 A driver needs no row for Muster to allocate its devices in one claim with GPUs.

@@ -1,8 +1,7 @@
-"""Reads any DRA driver's whole devices as a node's GPUs or NICs, using the standard PCIe and NUMA attributes."""
+"""Reads any DRA driver's whole devices as a node's GPUs, using the standard PCIe and NUMA attributes."""
 
 import re
-from collections.abc import Container, Iterable, Sequence
-from dataclasses import replace
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from scheduler.core.model import devices, nodes
@@ -32,7 +31,7 @@ def parse_node_topology(name: str, published: Sequence[fields.PublishedDevice]) 
     ------
     SliceError
     """
-    ordered = sorted(published, key=_pci_address_sort_key)  # Drivers list devices in no fixed order.
+    ordered = sorted(published, key=pci_address_sort_key)  # Drivers list devices in no fixed order.
     memory: dict[str, int] = {}
     for d in ordered:  # A node can have only one model of each name, but a driver may call several cards "Unknown".
         memory[_product_name(d)] = max(d.capacity_mib("memory"), memory.get(_product_name(d), 0))
@@ -42,7 +41,7 @@ def parse_node_topology(name: str, published: Sequence[fields.PublishedDevice]) 
             index,
             models[_product_name(d)],
             d.string_attribute("uuid"),
-            **_parse_pcie_and_numa_location(d),
+            **parse_pcie_and_numa_location(d),
             shareable=False,
             device_name=d.name,
         )
@@ -54,32 +53,9 @@ def parse_node_topology(name: str, published: Sequence[fields.PublishedDevice]) 
         raise fields.SliceError(f"pool {name}: {error}") from error
 
 
-def with_network_driver_nics(
-    machine: nodes.NodeTopology, published: Iterable[fields.PublishedDevice], in_use: Container[str] = ()
-) -> nodes.NodeTopology:
-    """Return the node with a network DRA driver's PCI devices appended to its NICs, up to `MAX_NICS`.
-
-    Devices in `in_use` are preferred, then those with RDMA. Only attributes that stay constant while a pod uses the
-    interface are stored, because any change recompiles the topology. Selectors use the published attributes.
-
-    Raises
-    ------
-    SliceError
-    """
-    taken = {*(gpu.name for gpu in machine.gpus), *(nic.device_name for nic in machine.nics)}
-    physical = [d for d in published if d.name not in taken and has_pci_location(d)]
-    physical.sort(key=lambda d: (d.name not in in_use, not d.bool_attribute("rdma"), d.name))
-    chosen = sorted(physical[: nodes.MAX_NICS - len(machine.nics)], key=_pci_address_sort_key)
-    nics = (
-        devices.Nic(index, d.name, 0, **_parse_pcie_and_numa_location(d), rdma=False, kept_name=d.name, driver=d.driver)
-        for index, d in enumerate(chosen, start=len(machine.nics))
-    )
-    return replace(machine, nics=(*machine.nics, *nics)) if chosen else machine
-
-
 def has_pci_location(d: fields.PublishedDevice) -> bool:
     """Return whether a device has a PCI address or a PCIe root. Raises `SliceError`."""
-    return any(_parse_pcie_and_numa_location(d)[key] for key in ("pci_bus_id", "pcie_root"))
+    return any(parse_pcie_and_numa_location(d)[key] for key in ("pci_bus_id", "pcie_root"))
 
 
 def _product_name(d: fields.PublishedDevice) -> str:
@@ -87,12 +63,13 @@ def _product_name(d: fields.PublishedDevice) -> str:
     return next(filter(None, map(d.string_attribute, vendors.conventions_of_driver(d.driver).product)), d.driver)
 
 
-def _parse_pcie_and_numa_location(d: fields.PublishedDevice) -> dict[str, Any]:
+def parse_pcie_and_numa_location(d: fields.PublishedDevice) -> dict[str, Any]:
     """Return a device's PCIe and NUMA location, falling back to the driver's own ``numaNode`` from before the standard."""
     standard = muster_reader.parse_pcie_and_numa_location(d)
-    return standard if standard["numa"] >= 0 else standard | {"numa": d.int_attribute("numaNode")}
+    own = vendors.conventions_of_driver(d.driver).numa
+    return standard if standard["numa"] >= 0 else standard | {"numa": d.int_attribute(own)}
 
 
-def _pci_address_sort_key(d: fields.PublishedDevice) -> tuple[str, str]:
+def pci_address_sort_key(d: fields.PublishedDevice) -> tuple[str, str]:
     """Return a key that sorts by PCI address, then by name with its numbers by value."""
-    return _parse_pcie_and_numa_location(d)["pci_bus_id"], re.sub(r"\d+", lambda number: number[0].zfill(8), d.name)
+    return parse_pcie_and_numa_location(d)["pci_bus_id"], re.sub(r"\d+", lambda number: number[0].zfill(8), d.name)

@@ -161,14 +161,14 @@ def free_stocks(
     else:
         gpus = snapshot.free_milli_for_sharing_mode(pod.request.sharing, nodes) // np.int32(pod.gpu_milli)
         gpus = gpus * eligible_gpu_matrix(pod, snapshot.topology.width, nodes)
-    nics = pod.free_matching_nic_masks(snapshot.nic_mask, nodes).astype(np.int64)
+    nics = pod.free_matching_nic_masks(snapshot.nic_mask, nodes)
 
     def free(stock: device_search.Stock) -> NDArray[np.int64]:
         name, index = stock
         if index < 0:
             return np.maximum(snapshot.free_extra_resource_by_node(name)[nodes], 0)
         if name == device_rules.NIC:
-            return nics >> index & 1
+            return np.asarray(nics >> index & 1, dtype=np.int64)
         return np.asarray(gpus[:, index : index + 1].sum(axis=1, dtype=np.int64))  # The GPU may have left the cluster.
 
     return free

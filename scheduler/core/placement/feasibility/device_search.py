@@ -131,7 +131,7 @@ class Part:
 
     def amounts(self, free: Mapping[Stock, int]) -> tuple[int, ...]:
         """Return the value of each counter."""
-        return tuple(sum(free.get(stock, 0) for stock in stocks) for stocks in self.counters)
+        return tuple(sum(map(free.get, stocks, itertools.repeat(0))) for stocks in self.counters)
 
     def packed(self, amounts: Iterable[int]) -> int:
         """Return the values of the counters as one integer."""
@@ -359,7 +359,11 @@ class Chooser:
         """Return the best of the `usable` devices for a unit, among those that cost no further unit its place."""
 
         def rank_option(slot: int, option: _Option) -> Key:
-            return min(rank(Chosen(unit[slot], each)) for each in self.problem.members[unit[slot]][option.number])
+            members = self.problem.members[unit[slot]][option.number]
+            is_nic = (
+                self.problem.requests[unit[slot]].kind == device_rules.NIC
+            )  # NICs rank by position, and may be hundreds.
+            return min(rank(Chosen(unit[slot], each)) for each in (members[:1] if is_nic else members))
 
         found = itertools.islice(_Search(part).solutions(part.packed(part.amounts(usable)), rank_option), MAX_COMPARED)
         for _, chosen in sorted(realise(self._picks(unit, solution), usable, before) for solution in found):

@@ -81,8 +81,7 @@ def count_fitting_pods_by_node(
     if pod.memory_mib:
         np.minimum(fit, snapshot.memory_free[part] // pod.memory_mib, out=fit)
     if pod.nics:
-        free = np.bitwise_count(pod.free_matching_nic_masks(snapshot.nic_mask, part))
-        np.minimum(fit, device_capacity.count_pods_from_free_devices(free, pod.nics), out=fit)
+        np.minimum(fit, pod.count_free_matching_nics(snapshot.nic_mask, part) // pod.nics, out=fit)
     if pod.rules is not None:
         np.minimum(fit, device_capacity.count_pods_under_device_rules(snapshot, pod, part, upper_bound), out=fit)
     for kind, count in pod.request.accelerators:
@@ -139,7 +138,7 @@ def pod_limits_by_resource(snapshot: snapshots.Snapshot, pod: demands.CompiledRe
         (reasons.Reason.MEMORY, "MiB of memory", pod.memory_mib, snapshot.memory_free),
     ]
     if pod.nics:
-        nics = np.bitwise_count(pod.free_matching_nic_masks(snapshot.nic_mask, ALL)).astype(np.int64)
+        nics = pod.count_free_matching_nics(snapshot.nic_mask, ALL)
         plain.append((reasons.Reason.NICS, "NICs", pod.nics, nics))
     plain.append((reasons.Reason.PODS, "pod slots", 1, snapshot.pods_free))
     for kind, count in pod.request.accelerators:

@@ -10,7 +10,7 @@ from scheduler.core.model import requests
 from scheduler.core.placement import device_choice
 from scheduler.core.placement.feasibility import node_capacity
 from scheduler.core.placement.links import gang_links, pod_links
-from scheduler.core.snapshot import demands, fleet_caches, snapshots, subsets, topologies
+from scheduler.core.snapshot import demands, fleet_caches, nic_masks, snapshots, subsets, topologies
 
 type Gain = Literal["nvlink", "sockets", "nics", "bandwidth"]
 
@@ -105,7 +105,7 @@ def _list_free_device_options(
     columns = [
         fleet.shape[rows],
         pod.eligible[rows],
-        pod.free_matching_nic_masks(snapshot.nic_mask, rows),
+        nic_masks.as_numbers(pod.free_matching_nic_masks(snapshot.nic_mask, rows)),
         snapshot.free_mask[rows],
     ]
     if pod.kind is not requests.RequestKind.WHOLE:

@@ -340,20 +340,24 @@ class _ShortfallFinder:
     def _find_nic_rail_mismatch(self) -> Shortfall | None:
         """Return a shortfall if identically wired nodes use NICs on different rails, otherwise None.
 
-        A rail is the NICs of one index on all nodes. Traffic between such nodes must change rails.
+        A rail is the ports of one index on all nodes. Traffic between such nodes must change rails.
         """
         nics_by_node: dict[int, int] = {}
         for grant in self.placement.grants:
             if grant.mask and grant.nic_mask:
                 nics_by_node[grant.node] = nics_by_node.get(grant.node, 0) | grant.nic_mask
-        masks = sorted(set(nics_by_node.values()), key=int.bit_count)
-        if len({self.topology.shape[node] for node in nics_by_node}) > 1 or all(not a & ~b for a, b in pairwise(masks)):
+        layouts = {self.topology.shape[node] for node in nics_by_node}
+        if len(layouts) != 1:
+            return None
+        on_same_ports = self.topology.shapes[layouts.pop()].tables.wires.nics_on_same_ports
+        masks = sorted(set(map(on_same_ports, nics_by_node.values())), key=int.bit_count)
+        if all(not a & ~b for a, b in pairwise(masks)):
             return None
         if self.moment is None or self.moment.had_running_pods:
             return Shortfall(kind="rails", reason="running" if self.moment else "unrecorded")
-        common = demands.ALL_GPUS
+        common = -1
         for node, mask in nics_by_node.items():
-            common &= mask | int(self.moment.snapshot.nic_mask[node])
+            common &= on_same_ports(mask | int(self.moment.snapshot.nic_mask[node]))
         return Shortfall(kind="rails", reason="taken" if common.bit_count() < masks[-1].bit_count() else "outweighed")
 
     def _find_unused_nvlinks_between_pods(self) -> Shortfall | None:

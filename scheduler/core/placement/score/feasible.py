@@ -21,7 +21,7 @@ def nodes_that_fit_pod(
     if demand.memory_mib:
         ok &= snapshot.memory_free[nodes] >= demand.memory_mib
     if demand.nics:
-        ok &= np.bitwise_count(demand.free_matching_nic_masks(snapshot.nic_mask, nodes)) >= demand.nics
+        ok &= demand.count_free_matching_nics(snapshot.nic_mask, nodes) >= demand.nics
     for kind, count in demand.request.accelerators:
         free = snapshot.accelerators_free.get(kind)
         ok &= np.zeros(len(nodes), np.bool_) if free is None else free[nodes] >= count

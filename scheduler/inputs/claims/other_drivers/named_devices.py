@@ -169,7 +169,7 @@ def _decode(slices: tuple[_Published, ...]) -> dict[tuple[str, str, str], NamedD
 
 
 def _is_planned_as_nic(driver: str, entry: Mapping[str, object]) -> bool:
-    """Return whether a device is one of its node's NICs in the engine, or would be if the node had fewer."""
+    """Return whether a device is one of its node's NICs in the engine."""
     with contextlib.suppress(fields.SliceError):
         published = fields.parse_devices([{"spec": {"driver": driver, "devices": [entry]}}] * (driver in vendors.NICS))
         return any(map(whole_reader.has_pci_location, whole_reader.filter_whole_devices(published)))

@@ -148,7 +148,7 @@ class Decoder:
         lost = sorted(in_use & before.keys() - entries.keys())
         moved = [device for device in sorted(in_use) if vendor_slices.has_lost_attributes(device, before, entries)]
         self._nics[name] = entries | {device: before[device] for device in (*lost, *moved)}
-        machine = vendor_slices.with_nics(machine, self._nics[name], in_use)
+        machine = vendor_slices.with_nics(machine, self._nics[name], in_use, self.facts.nodes[name].rail_patterns)
         taints = (
             *(taint for part in parts for taint in part.taints),
             *((device, own_taints.UNPUBLISHED) for device in lost),
