@@ -18,6 +18,7 @@ from tests.testbed import clusters, fixtures, versions
 from tests.testbed.fleet import presets
 from tests.testbed.parts import nvidia_plugin
 
+FOLDER = f"{Path(__file__).parent}/"
 ONE = os.environ.get("MUSTER_KUBERNETES", "")
 VERSIONS = [versions.kubernetes(ONE).version] if ONE else [versions.NEWEST, versions.FLOOR]
 WHOLE = bool(ONE or os.environ.get("MUSTER_FLOOR"))
@@ -159,7 +160,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def here(item: pytest.Item) -> bool:
-    return Path(__file__).parent in item.path.parents
+    return str(item.path).startswith(FOLDER)
 
 
 def version_of(item: pytest.Item) -> str:

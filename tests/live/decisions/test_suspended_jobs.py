@@ -14,7 +14,6 @@ from tests.live import doomed, queued_jobs, queues, sites, teams, watches, work
 from tests.testbed import bodies
 from tests.testbed.controllers import kueue, manifests
 
-EXECUTE = ("--preempt", "execute")
 TENANTS = paths.of(names.API_VERSION, "tenants")
 
 
@@ -30,10 +29,13 @@ async def sharing(team, gpus, own_gpus=0):
     for name, spec in specs.items():
         item = {"apiVersion": names.API_VERSION, "kind": "Tenant", "metadata": {"name": name}, "spec": spec}
         await team.api.create(TENANTS, item)
+
+    async def are_in_force():
+        return all(["used" in (await team.api.get(f"{TENANTS}/{name}")).get("status", {}) for name in specs])
+
     try:
-        with doomed.replaced(team.site, EXECUTE):
-            team.site.stop_muster()
-            doomed.run(team.site, EXECUTE)
+        await team.until(are_in_force)
+        with doomed.replaced(team.site, ()):
             yield {names.TENANT: owner}
     finally:
         for name in specs:
@@ -122,12 +124,12 @@ async def test_a_job_without_retries_is_reclaimed_three_times_and_completes(team
         await reclaim(team, owner, 2)
         await running(team, "train", 2)
         for point in ("job-suspended", "pod-marked"):
-            doom = doomed.Doom(team, point, EXECUTE)
+            doom = doomed.Doom(team, point)
             doom.start()
 
             async def take_over(doom=doom):
                 await doom.died()
-                doomed.run(team.site, EXECUTE)
+                doomed.run(team.site)
 
             await reclaim(team, owner, 2, take_over)
             pods = await running(team, "train", 2)
@@ -260,14 +262,14 @@ async def test_kueue_requeues_a_jobset_with_claims_also_for_a_new_leader(team):
         await team.apply(item)
         for point in ("", "pod-marked"):
             await running(team, "train", 2)
-            doom = doomed.Doom(team, point, EXECUTE)
+            doom = doomed.Doom(team, point)
             if point:
                 doom.start()
 
             async def meanwhile(doom=doom):
                 if doom.point:
                     await doom.died()
-                    doomed.run(team.site, EXECUTE)
+                    doomed.run(team.site)
                 await team.until(is_off_the_clock, doomed.PATIENCE_S)
 
             await reclaim(team, owner, 2, meanwhile)
@@ -279,7 +281,7 @@ async def test_no_job_of_a_jobset_counts_a_pod_once_the_first_can_stop(team):
     async with sharing(team, 16) as owner, watching_jobs(team) as jobs:
         await team.apply(jobset(team, "one gang"))
         await running(team, "train", 2)
-        doom = doomed.Doom(team, "pod-untracked:2", EXECUTE)
+        doom = doomed.Doom(team, "pod-untracked:2")
         doom.start()
 
         async def crash():
@@ -287,7 +289,7 @@ async def test_no_job_of_a_jobset_counts_a_pod_once_the_first_can_stop(team):
             assert not (await team.get(work.JOBSET, "jobsets", "train"))["spec"].get("suspend")
             path = team.path("v1", "pods", (await running(team, "train", 2))[-1]["metadata"]["name"], "status")
             await team.api.patch(path, {"status": {"phase": "Failed"}})
-            doomed.run(team.site, EXECUTE)
+            doomed.run(team.site)
 
         await reclaim(team, owner, 2, crash)
         await running(team, "train", 2)

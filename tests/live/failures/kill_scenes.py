@@ -13,7 +13,6 @@ from tests.live import doomed, teams, work
 from tests.support import live
 from tests.testbed.controllers import kueue, manifests
 
-FORCE = ("--preempt", "execute")
 type Step = Callable[[teams.Team], Awaitable[Any]]
 kept: dict[str, dict[str, str]] = {}
 """UIDs of the pods that ran, by team."""
@@ -170,8 +169,8 @@ SCENES = {
     "start": Scene(("claim-allocated:2",), start, started),
     "expiry": Scene(("pod-released",), start, started, slow=True),
     "refill": Scene(("claim-allocated",), lose, refilled, runs),
-    "evict": Scene(("pod-deleted",), urgent, high_alone, plain_runs, FORCE),
-    "evict-jobset": Scene(("job-suspended",), urgent, high_before_train, runs, FORCE),
+    "evict": Scene(("pod-deleted",), urgent, high_alone, plain_runs),
+    "evict-jobset": Scene(("job-suspended",), urgent, high_before_train, runs),
     "undo": Scene(("record-cleared",), nothing, undone, cut_off, first="claim-allocated:2"),
     "kueue": Scene(("check-answered",), start_queued, started, queued),
     "check": Scene(("check-activated",), check, check_active),

@@ -180,8 +180,6 @@ async def test_a_job_survives_a_drain_and_a_preemption(real_team: teams.Team, re
     await team.api.create(
         paths.of("scheduling.k8s.io/v1", "priorityclasses"), {"metadata": {"name": urgent}, "value": 1000}
     )
-    site.stop_muster()
-    site.start_muster("--preempt", "execute")
     try:
         metadata = {"name": "train"}
         train = {"apiVersion": work.BATCH, "kind": "Job", "metadata": metadata, "spec": job_spec(1, "eight") | SURVIVES}
@@ -203,6 +201,4 @@ async def test_a_job_survives_a_drain_and_a_preemption(real_team: teams.Team, re
         conditions = {each["type"]: each["status"] for each in status.get("conditions", ())}
         assert not status.get("failed") and conditions == {"Suspended": "False"}, "no eviction counts as a failure"
     finally:
-        site.stop_muster()
-        site.start_muster()
         await team.api.delete(paths.of("scheduling.k8s.io/v1", "priorityclasses", "", urgent))
