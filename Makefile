@@ -135,7 +135,7 @@ bench-gangs: ## waits of gangs on public traces under three policies
 bench-placement: ## completion time and work per GPU-hour, beside models of Kueue and MostAllocated
 bench-devices: ## NVLink, sockets, NICs and MIG, beside the real allocators of Kubernetes and NVIDIA
 bench-lending: ## utilisation and waits of three tenants that lend to each other
-bench-serving: ## redundancy of services and free nodes, beside kube-scheduler's scoring
+bench-serving: ## redundancy of services, free nodes and disaggregated models, beside kube-scheduler's scoring
 bench-health: ## interruptions on recorded faults, with and without node health
 bench-time: ## answers about capacity, and waits beside those of other schedulers
 bench-core: ## speed and memory of the core

@@ -34,6 +34,7 @@ from benchmarks.node import driver
 from benchmarks.queues import lending, mixed_fleets, placement, resumable_waits, steady_waits
 from benchmarks.rivals import contest, contestants, results, rows
 from benchmarks.serving import replays
+from benchmarks.serving.units import figures as unit_figures
 from benchmarks.week import clusters, demand, reports, schedulers
 from benchmarks.week import runs as week_runs
 from scheduler.common import heap
@@ -198,11 +199,12 @@ def run_lending(seeds: int, check: bool) -> None:
 
 @bench.command("serving")
 @click.option("--traces", type=click.Path(path_type=Path), help="Folder with the request traces and helios-venus/.")
-@click.option("--seeds", default=replays.SEEDS, show_default=True, help="Draws of the demand at each load.")
+@click.option("--seeds", type=click.IntRange(min=1), help="Draws of the demand at each load; else each case's own.")
 @click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
-def run_serving(traces: Path | None, seeds: int, check: bool) -> None:
-    """Measure the redundancy of services and the free nodes, beside models of kube-scheduler."""
-    finish("serving", list(progress(figure.take("serving", replays.measurements(traces, seeds)))), check)
+def run_serving(traces: Path | None, seeds: int | None, check: bool) -> None:
+    """Measure the redundancy of services and the starts of disaggregated models, beside models of kube-scheduler."""
+    cases = (each for case in (replays, unit_figures) for each in case.measurements(traces, seeds or case.SEEDS))
+    finish("serving", list(progress(figure.take("serving", cases))), check)
 
 
 @bench.command("health")

@@ -13,10 +13,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 import numpy as np
-import polars as pl
 
 from benchmarks import figure, inputs
-from benchmarks.serving import kube_models
+from benchmarks.serving import kube_models, traces
 from benchmarks.serving.kube_models import NODE_GPUS, Work
 from scheduler.core.gang import decision_machine, effects, events
 from scheduler.core.model import fabrics, gangs, requests
@@ -26,8 +25,7 @@ from scheduler.core.snapshot import topologies
 from scheduler.inputs import policies
 from scheduler.programs.service import config, queue_settings
 from scheduler.programs.service.loop import mix_updates
-from simulator.trace import pools, tables
-from simulator.trace.formats import azure, mooncake
+from simulator.trace import pools
 
 SEEDS, MINUTES, WARM_UP = 3, 360, 60
 ZONES = {f"node-{number:02}": "abc"[number % 3] for number in range(32)}
@@ -37,9 +35,6 @@ SERVICES = ((1, 16), (1, 8), (1, 4), (2, 12), (2, 6), (4, 6), (4, 3), (8, 4))
 
 LOADS = {"light": 0.25, "heavy": 0.5}
 """The share of the cluster's GPU time that training gangs request."""
-
-LARGEST, LONGEST = 64, 120
-"""Larger gangs of the trace are left out, and run times are cut to so many minutes."""
 
 MUSTER = "Muster"
 
@@ -54,11 +49,9 @@ class Demand(NamedTuple):
 @functools.cache
 def _request_loads(folder: Path) -> list[np.ndarray]:
     """Return each trace's tokens by minute, as a share of its busiest minute."""
-    chat = folder / "mooncake" / "conversation_trace.jsonl"
-    code = azure.requests(tables.read(folder / "azure-llm-2023" / "AzureLLMInferenceTrace_code.csv"), "code")
-    traces = code, mooncake.requests(chat.name, chat.read_bytes(), "chat")
     tokens = (
-        np.bincount((each.arrival_s // 60).astype(int), each.prompt_tokens + each.output_tokens) for each in traces
+        np.bincount((each.arrival_s // 60).astype(int), each.prompt_tokens + each.output_tokens)
+        for each in traces.requests(folder)
     )
     return [each / each.max() for each in tokens]
 
@@ -69,14 +62,8 @@ def demand(folder: Path, load: float, seed: int) -> Demand:
     for (_, peak), shares in zip(SERVICES, itertools.cycle(_request_loads(folder)), strict=False):
         wanted = np.ceil(peak * np.resize(np.roll(shares, dice.randrange(len(shares))), MINUTES)).astype(np.int32)
         replicas.append(pools.settle(np.maximum(2, wanted), pools.Capacity()).tolist())
-    jobs = pl.read_csv(folder / "helios-venus" / "venus.csv").filter(pl.col("num_gpu").is_between(1, LARGEST))
-    left, numbers = load * len(ZONES) * NODE_GPUS * MINUTES, itertools.count()
-    while left > 0:
-        job = jobs.row(dice.randrange(len(jobs)), named=True)
-        work = Work(f"job-{next(numbers)}", "", -(-job["num_gpu"] // NODE_GPUS), min(job["num_gpu"], NODE_GPUS))
-        minutes = min(LONGEST, job["duration"] // 60 + 1)
-        arrivals[dice.randrange(MINUTES)].append((work, minutes))
-        left -= work.pods * work.gpus * minutes
+    for minute, work, minutes in traces.draw_jobs(folder, dice, load * len(ZONES), MINUTES):
+        arrivals[minute].append((work, minutes))
     return Demand(replicas, arrivals)
 
 
