@@ -88,6 +88,15 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     return not (collection_path.name.startswith("test_") or b">>> " in collection_path.read_bytes()) or None
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collect_file(file_path: Path) -> Generator[None, list[pytest.Collector], list[pytest.Collector]]:
+    """Search only those modules for doctests that have one."""
+    collectors = yield
+    if len(collectors) > 1 and b">>> " not in file_path.read_bytes():
+        return [each for each in collectors if type(each) is pytest.Module]
+    return collectors
+
+
 @functools.cache
 def _listed(file: Path) -> frozenset[Path]:
     return frozenset(map(Path, file.read_text().splitlines()))

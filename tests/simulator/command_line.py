@@ -7,9 +7,9 @@ from simulator import cli
 from simulator.report import plots
 
 
-@pytest.fixture
+@pytest.fixture(autouse=True)
 def without_plots(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Leave the plots out of reports. They take most of the time of a small replay."""
+    """Leaves the plots out of reports in a module that imports it. They take most of the time of a small replay."""
     for name in ("over_time", "distribution", "bars"):
         monkeypatch.setattr(plots, name, lambda *_: "<svg></svg>")
 

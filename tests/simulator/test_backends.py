@@ -9,6 +9,7 @@ import pytest
 
 from simulator import compilation, scenario
 from tests.simulator import command_line
+from tests.simulator.command_line import without_plots  # noqa: F401  a fixture
 from tests.simulator.planning.small_fleet import FLEET
 
 REPLAY = ("replay", "jobs.csv", "--fleet", "fleet.yaml")

@@ -2,7 +2,10 @@
 
 import json
 
-from tests.simulator.command_line import call
+from tests.simulator.command_line import (
+    call,
+    without_plots,  # noqa: F401  a fixture
+)
 
 WINDOW = """\
 apiVersion: muster.dev/v1alpha1

@@ -19,6 +19,7 @@ from simulator.planning import cases, machine_terms
 from simulator.trace import jobs, synthetic, traces, workloads
 from simulator.trace.formats import muster_columns
 from tests.simulator import command_line
+from tests.simulator.command_line import without_plots  # noqa: F401  a fixture
 
 H100, A100, TRAY = "hgx-h100", "dgx-a100", "gb200-nvl72"
 

@@ -13,7 +13,7 @@ from tests.simulator.command_line import without_plots  # noqa: F401  a fixture
 GUIDE = Path(__file__).parents[2] / "deploy/scheduler/small-cluster/teams.yaml"
 BACKENDS = ["--backend=numpy", pytest.param("--backend=auto", marks=pytest.mark.slow)]
 
-pytestmark = [pytest.mark.regression, pytest.mark.usefixtures("without_plots")]
+pytestmark = pytest.mark.regression
 
 
 def replayed(folder, rows, machine, racks, nodes, *options):

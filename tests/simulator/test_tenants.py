@@ -8,7 +8,10 @@ import pytest
 import yaml
 
 from simulator import cli, settings, tenant_names
-from tests.simulator.command_line import call
+from tests.simulator.command_line import (
+    call,
+    without_plots,  # noqa: F401  a fixture
+)
 
 TENANT = "apiVersion: muster.dev/v1alpha1\nkind: Tenant\nmetadata: {{name: {}}}\nspec: {}\n"
 

@@ -16,6 +16,7 @@ from simulator.trace import traces
 from tests.kubectl import plugin
 from tests.programs.observer import clusters
 from tests.simulator import command_line
+from tests.simulator.command_line import without_plots  # noqa: F401  a fixture
 
 GATED = {"schedulingGates": [{"name": names.GATE}]}
 COSTS = {"appliesTo": {"cluster": True}, "runTime": {"crossingPercent": {"rack": 25}}}

@@ -10,6 +10,7 @@ from typing import NamedTuple
 import pytest
 
 from tests.simulator import command_line
+from tests.simulator.command_line import without_plots  # noqa: F401  a fixture
 from tests.support import live, mock_clusters, scenarios
 from tests.testbed.embedded import controllers
 

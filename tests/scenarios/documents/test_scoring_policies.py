@@ -17,6 +17,7 @@ from scheduler.programs.service import explanation
 from scheduler.record import journals, replays
 from tests.scenarios.documents.policy_objects import POLICIES, SPREAD, apply, nodes_of_three
 from tests.simulator import command_line
+from tests.simulator.command_line import without_plots  # noqa: F401  a fixture
 from tests.support import live, mock_clusters, scenarios
 
 THREE = "hgx-h100=3"

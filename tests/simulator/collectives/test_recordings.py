@@ -10,6 +10,7 @@ from simulator.collectives import recordings
 from simulator.fleet import fleets
 from simulator.trace import jobs, pods, traces
 from simulator.trace.formats import muster_columns
+from tests.simulator.command_line import without_plots  # noqa: F401  a fixture
 
 JOBS = """\
 name,submit_s,duration_s,gpus,pods,communication_milli,message_bytes,gpu_models

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.simulator import command_line
+from tests.simulator.command_line import without_plots  # noqa: F401  a fixture
 from tests.simulator.planning.small_fleet import FLEET
 
 HOUR = 3600

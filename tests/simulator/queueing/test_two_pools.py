@@ -7,6 +7,7 @@ import pytest
 from simulator import kernel
 from simulator.commands import backends, slow_paths
 from tests.simulator import command_line
+from tests.simulator.command_line import without_plots  # noqa: F401  a fixture
 
 FLEET = """
 apiVersion: muster.dev/v1alpha1

@@ -10,6 +10,7 @@ import pytest
 from simulator.fleet import fleets
 from simulator.trace import summary, synthetic, traces, tres, workloads
 from tests.simulator import command_line
+from tests.simulator.command_line import without_plots  # noqa: F401  a fixture
 from tests.simulator.trace import record_files
 
 GPUS = "cpu=8,gres/gpu=8,node=1"
