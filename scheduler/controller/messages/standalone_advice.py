@@ -1,6 +1,6 @@
 """Find pods that seem to belong together but are not a gang, because Muster does not read their owner."""
 
-from scheduler.core.model import names
+from scheduler.core.model import names, serving_units
 from scheduler.inputs.cluster import caches
 from scheduler.inputs.node_rules import inter_pod_affinity
 from scheduler.inputs.objects import pods
@@ -10,6 +10,8 @@ from scheduler.inputs.workloads import identities, observed_gangs, operators, we
 def no_gang(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) -> str:
     """Return a warning with a remedy if a standalone pod has peers that it should probably start with, else ""."""
     if workload.identity.kind != identities.STANDALONE or not workload.members:
+        return ""
+    if workload.gang and serving_units.unit_of(workload.gang):
         return ""
     pod = workload.members[0].pod
     if pod.has_required_affinity and inter_pod_affinity.beside(pod, pod, cache):

@@ -61,6 +61,7 @@ def test_a_unit_that_must_stay_in_one_domain_takes_one_that_holds_it(topology):
         prefill, decode = role(site, "prefill", 2, 2, spec=spec), role(site, "decode", 1, 8, spec=spec)
         await site.wait(30)
         assert (sites.zones(prefill), sites.zones(decode)) == ({"b": 2}, {"b": 1})
+        assert not site.events("NoGang")
 
     sites.run(play, "aabbc")
 

@@ -19,8 +19,8 @@ from scheduler.core.placement import placements
 
 def regroup_waiting_replicas(state: machine_state.MachineState) -> None:
     """Bring the queue entries of all units in line with the stages that they lack now."""
-    for unit in list(state.queue.units):
-        if (present := units.stages_with_devices(state, unit)) != state.queue.regrouped.get(unit):
+    for unit, present in units.stages_with_devices(state).items():
+        if present != state.queue.regrouped.get(unit):
             _regroup_unit(state, unit, present)
 
 

@@ -16,13 +16,18 @@ def waiting_replicas(state: StateView, unit: serving_units.UnitKey) -> list[queu
     return [each for each in entries if _can_start_with_others(state, each.submitted_gang)]
 
 
-def stages_with_devices(state: StateView, unit: serving_units.UnitKey) -> set[str]:
-    """Return the stages of which a unit has a replica that is placed and not terminating."""
-    placed = (each.gang for each in state.placed_gangs.of_unit(unit) if not each.is_terminating)
-    untracked = (each.gang for each in state.gang_history.untracked_gangs.values())
-    return {
-        *map(serving_units.stage_of, (*placed, *(gang for gang in untracked if serving_units.unit_of(gang) == unit)))
+def stages_with_devices(state: StateView) -> dict[serving_units.UnitKey, set[str]]:
+    """Return, for each unit with waiting gangs, the stages of which a replica is placed and not terminating."""
+    stages = {
+        unit: {
+            serving_units.stage_of(each.gang) for each in state.placed_gangs.of_unit(unit) if not each.is_terminating
+        }
+        for unit in state.queue.units
     }
+    for each in state.gang_history.untracked_gangs.values() if stages else ():
+        if (unit := serving_units.unit_of(each.gang)) in stages:
+            stages[unit].add(serving_units.stage_of(each.gang))
+    return stages
 
 
 def wanted_stages(waiting: Iterable[queues.QueueEntry]) -> set[str]:
