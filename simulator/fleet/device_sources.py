@@ -1,7 +1,7 @@
 """Reads the devices of a node in a dump, from the same source and with the same code as the live scheduler."""
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -39,7 +39,11 @@ class Sources:
     left_out: Counter[str] = field(default_factory=Counter)
 
     def machine(
-        self, name: str, labels: Mapping[str, str], of_plugin: Callable[[], nodes.NodeTopology]
+        self,
+        name: str,
+        labels: Mapping[str, str],
+        of_plugin: Callable[[], nodes.NodeTopology],
+        rail_patterns: Sequence[str],
     ) -> nodes.NodeTopology:
         """Return a node with the GPUs of the first source that has any: a driver with its own reader, the plugin, others.
 
@@ -62,7 +66,7 @@ class Sources:
             )
         machine = replace(machine, nics=machine.nics or next((own.nics for own in described.values() if own.nics), ()))
         machine = network_reader.with_network_driver_nics(
-            machine, (d for each in vendors.NICS for d in whole.get(each, ()))
+            machine, (d for each in vendors.NICS for d in whole.get(each, ())), rail_patterns=rail_patterns
         )
         self.left_out.update({each: len(own.gpus) for each, own in described.items() if each != driver})
         self.left_out.update({each: len(own) for each, own in whole.items() if each != driver})

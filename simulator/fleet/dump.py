@@ -5,7 +5,8 @@ from dataclasses import replace
 from typing import Any
 
 from scheduler.common import saved_files
-from scheduler.core.model import fabrics, levels, nodes, plugin_resources, quantities, reasons
+from scheduler.core.model import fabrics, levels, nic_networks, nodes, plugin_resources, quantities, reasons
+from scheduler.core.model.names import RAILS
 from scheduler.core.model.resource_slices import fields
 from simulator.fleet import device_sources, fleet_documents
 from simulator.trace import caveats, content
@@ -175,8 +176,9 @@ def _node(file: str, index: int, item: Item, devices: device_sources.Sources) ->
     labels = _mapping(file, name, item["metadata"], "labels")
     allocatable = _mapping(file, name, _mapping(file, name, item, "status"), "allocatable")
     texts = {str(key): str(value) for key, value in labels.items()}
+    rails = nic_networks.parse_rail_patterns(str(_mapping(file, name, item["metadata"], "annotations").get(RAILS, "")))
     try:
-        machine = devices.machine(name, texts, lambda: _extended(file, name, texts, allocatable))
+        machine = devices.machine(name, texts, lambda: _extended(file, name, texts, allocatable), rails)
     except fields.SliceError as error:
         raise fleet_documents.FleetError(f"ResourceSlice: {error}", file=file) from error
     try:

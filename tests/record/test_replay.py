@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from scheduler.core.gang import events
-from scheduler.core.model import gangs, node_constraints, requests
+from scheduler.core.model import devices, gangs, node_constraints, requests
 from scheduler.core.model.machine_models import catalog
 from scheduler.core.placement import scorings
 from scheduler.core.snapshot import snapshots
@@ -68,6 +68,29 @@ def test_a_log_with_selectors_taints_and_given_places_replays(tmp_path: Path, se
     log.close()
     replayed = replays.replay(tmp_path)
     assert replayed.difference is None and replayed.starts > 0 and replayed.refusals > 0
+
+
+def test_a_log_replays_while_nodes_with_hundreds_of_virtual_functions_come_and_go(tmp_path: Path) -> None:
+    def cluster(functions: int) -> scorings.Scoring:
+        built = {name: fleets.machine(name, 4, 16) for name in small_core.NAMES}
+        for name, each in zip(small_core.NAMES, (functions, 2, 2), strict=False):
+            nics = (devices.Nic(i, f"vf{i}", 0, driver="dra.net", port=f"p{i // each}") for i in range(2 * each))
+            built[name] = replace(built[name], nics=tuple(nics))
+        paths = {name: ("b0", name[:2]) for name in small_core.NAMES}
+        return scorings.compile_scoring(core.scoring.policy, fleets.fleet(paths, built))
+
+    dice, core = random.Random(0), small_core.core()
+    log, widest = journals.Journal(core, tmp_path, "t1"), 0
+    for step in range(40):
+        role = gangs.Role("worker", dice.randint(1, 4), requests.PodRequest(gpus=1, nics=dice.choice((1, 2))))
+        gang = gangs.Gang(f"g{dice.randrange(6)}", (role,), priority=dice.randrange(3))
+        event = dice.choice((events.GangSubmitted(gang), events.GangSubmitted(gang), events.GangFinished(gang.name)))
+        log.handle(event if step % 10 else events.TopologyChanged(cluster(1 if step % 20 else 150)), step * 0.1)
+        core.check_invariants()
+        widest = max([widest, *(grant.nic_mask for each in core.placed_gangs for grant in each.placement.grants)])
+    log.close()
+    assert widest >> 64 and replays.replay(tmp_path).difference is None
+    assert not list(ledger.check(logs.open_log(tmp_path)))
 
 
 @pytest.mark.proof

@@ -211,3 +211,11 @@ def test_an_exported_fleet_says_where_its_links_come_from(published, links) -> N
     text = export.document(dump.read("dump", dumped(node_object("n"), *slices)), "lab")
     (read,) = build.fleet(document.parse("lab.yaml", text, fleet_documents.FleetError)).nodes()
     assert read.links.value == links
+
+
+def test_a_dump_has_the_rails_that_an_administrator_has_named() -> None:
+    node = node_object("n")
+    node["metadata"]["annotations"] = {"muster.dev/rails": "eth0"}
+    slices = (vendor_slices.resource_slice(driver, "n", entries) for driver, entries in (TRAY | NICS).items())
+    (read,) = dump.read("dump", dumped(node, *slices)).nodes()
+    assert [nic.network for nic in read.nics] == ["rail", "host"]
