@@ -324,7 +324,11 @@ INDISTINGUISHABLE_WITHOUT_SPEEDS = (
 
 def _captured_gpus(model: devices.GpuModel, node: str, places: Sequence[tuple[str, str]]) -> list[Json]:
     """Return GPUs by address and root, as releases of NVIDIA's driver without ``numaNode`` publish them."""
-    gpus = (devices.Gpu(i, model, f"GPU-{node}-{i}", address, "", root) for i, (address, root) in enumerate(places))
+    mode = "ATS" if model is _GB200 else "HMM"
+    gpus = (
+        devices.Gpu(i, model, f"GPU-{node}-{i}", address, "", root, addressing_mode=mode)
+        for i, (address, root) in enumerate(places)
+    )
     return vendor_slices.nvidia(nodes.NodeTopology(node, gpus=tuple(gpus)), numa=False)
 
 

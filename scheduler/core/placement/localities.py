@@ -253,7 +253,8 @@ def _candidate_rail_masks(
     """
     most = max(node.pods for node in node_count_by_state)
     fullest = [node for node, _ in node_count_by_state.most_common() if node.pods == most][:RAIL_TRIES]
-    common = fullest[0]._replace(free_nics=reduce(and_, (node.free_nics for node in node_count_by_state)))
+    on_free_ports = (node.tables.wires.nics_on_same_ports(node.free_nics) for node in node_count_by_state)
+    common = fullest[0]._replace(free_nics=reduce(and_, on_free_ports, fullest[0].free_nics))
     tries = common._replace(free=reduce(and_, (node.free for node in node_count_by_state))), common, *fullest
     return list(dict.fromkeys(filter(None, (_fastest_devices_on_node(node, pod).nics for node in tries))))
 

@@ -136,6 +136,8 @@ def test_gpus_without_a_numa_node_get_their_own_cards_in_captured_slices(name, n
     assert len(grants) == 4 and not cluster.place()
     for grant in grants:
         assert [nic.pci_bus_id[:10] for nic in cluster.nics(grant)] == nearest[grant.gpus[0]]
+    half = len(nearest) // 2
+    assert [gpu.numa for gpu in cluster.fleet.nodes[0].gpus] == [0] * half + [1] * half
 
 
 @pytest.mark.parametrize("is_tied", [False, True])
@@ -160,9 +162,10 @@ def test_four_gpus_use_four_cards_although_two_could_share_each(size, gpus, is_t
 
 def test_other_functions_of_the_same_ports_are_the_same_rails():
     cluster = Cluster(*[read(SERVERS["b200-one-gpu-unlinked"], SRIOV, functions=32)] * 2)
-    cluster.snapshot.take(snapshots.Grant(0, nic_mask=sum(1 << 32 * port for port in range(8))))
-    cluster.snapshot.take(snapshots.Grant(0, 0b0011_1111, snapshots.FULL))
-    cluster.snapshot.take(snapshots.Grant(1, 0b0111_1100, snapshots.FULL))
+    for node in (0, 1):  # No function is free on both nodes.
+        cluster.snapshot.take(snapshots.Grant(node, nic_mask=sum(1 << nic for nic in range(node, 256, 2))))
+    cluster.snapshot.take(snapshots.Grant(0, 0b0111_1110, snapshots.FULL))
+    cluster.snapshot.take(snapshots.Grant(1, 0b0111_1101, snapshots.FULL))
     whole_node = requests.PodRequest(cpu_milli=40_000, gpus=1, nics=1)
     assert [grant.gpus for grant in cluster.place(whole_node, 2)] == [(7,), (7,)]
 

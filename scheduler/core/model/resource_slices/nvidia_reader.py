@@ -82,6 +82,7 @@ def _parse_gpu(
         ),
         uuid=entry.string_attribute("uuid") if whole_gpu_entry else entry.string_attribute("parentUUID"),
         **muster_reader.parse_pcie_and_numa_location(entry),
+        addressing_mode=entry.string_attribute("addressingMode"),
         mig_enabled=bool(partitions),
         mig_on_demand=bool(partitions)
         and whole_gpu_entry is not None,  # it offers both only where it switches the mode
