@@ -1,13 +1,16 @@
 """Submits the pending jobs of a cluster to a copy of its decision machine."""
 
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from scheduler.common.apiserver import timestamps
 from scheduler.core.gang import decision_machine, effects, events, queue_config
 from scheduler.core.gang.diagnosis import diagnoses
-from scheduler.core.model import gangs, reasons
+from scheduler.core.model import gangs, reasons, serving_units
 from scheduler.core.placement import placements
+from scheduler.inputs.cluster import caches
+from scheduler.inputs.node_rules import served_pools
 from scheduler.inputs.workloads import operators
 from scheduler.programs.service.offline import clusters, jobs
 
@@ -104,8 +107,11 @@ def serve(cluster: clusters.Cluster, asked: Sequence[Submission], explain: bool)
     first: dict[gangs.Gang, str] = {}
     for in_kueue in (False, True):
         waiting: dict[str, str] = {}
-        for gang in (each.gang for each in asked if each.gang is not None and each.job.in_kueue == in_kueue):
+        pending = [each.gang for each in asked if each.gang is not None and each.job.in_kueue == in_kueue]
+        for gang in _with_awaited_stages(cluster.cache, pending):
             request = replace(gang, name="", tenant="", template="", decision_id="")
+            if serving_units.unit_of(gang):  # A waiting replica may still start, together with those of other roles.
+                request = gang
             if request not in first:
                 _submit(gang, outcome)
                 if gang.name not in outcome.answers:
@@ -114,6 +120,25 @@ def serve(cluster: clusters.Cluster, asked: Sequence[Submission], explain: bool)
                 waiting[gang.name] = first[request]
         outcome.answers.update(_refusals(outcome.machine, waiting) if explain else ())
     return outcome
+
+
+def _with_awaited_stages(cache: caches.ClusterCache, pending: Sequence[gangs.Gang]) -> Iterator[gangs.Gang]:
+    """Yield the pending gangs. The stages of a unit of serving that have no running pod await each other."""
+    lacking, namespaces = defaultdict[tuple[str, str], set[str]](set), set[str]()
+    for gang in pending:
+        if gang.replica and gang.replica.service and serving_units.unit_of(gang):
+            lacking[gang.replica.unit_name, gang.replica.unit_revision].add(gang.replica.stage)
+            namespaces.add(gang.replica.service.namespace)
+    for service in (each for namespace in namespaces for each in cache.services.in_namespace(namespace)):
+        for members in (each.members for each in service.replicas if all(pod.node for pod in each.members)):
+            runs = served_pools.place_in_unit(members, service.spec, cache)
+            lacking[runs.unit_name, runs.unit_revision].discard(runs.stage)
+    for gang in pending:
+        if (own := gang.replica) and serving_units.unit_of(gang):
+            stages = tuple(sorted(lacking[own.unit_name, own.unit_revision]))
+            yield replace(gang, replica=replace(own, awaits=stages, starts_alone=own.stage not in stages))
+        else:
+            yield gang
 
 
 def _submit(gang: gangs.Gang, outcome: Outcome) -> None:

@@ -336,3 +336,20 @@ def test_jobs_and_gpus_of_unknown_kinds_are_named(tmp_path):
     resources, owners = found.notes
     assert "nvidia.com/a100" in resources and "(Training ml/bert). If the dump lacks their kinds" in owners
     assert found.summary[0].startswith("No waste was found, but some objects could not be assessed")
+
+
+@pytest.mark.parametrize(
+    ("nodes", "runs", "expected"),
+    [(2, False, {"Starts"}), (1, False, {"InsufficientGPUs"}), (2, True, {"Starts", "InsufficientGPUs"})],
+)
+def test_prefill_and_decode_start_together_unless_both_already_run(nodes, runs, expected, tmp_path):
+    dump = dumps.Dump().racks(a=nodes + 1)
+    dump.pod("other", 8, "a1")
+    replicas = [("prefill", 2, ""), ("prefill", 2, ""), ("decode", 8, "")]
+    replicas += [("prefill", 2, "a2"), ("decode", 8, "a3")] * runs
+    for number, (role, gpus, node) in enumerate(replicas):
+        owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": f"{role}-a", "uid": role, "controller": True}
+        labels = {"llm-d.ai/role": role, "llm-d.ai/guide": "chat", "pod-template-hash": "a"}
+        dump.pod(f"{role}-{number}", gpus, node, {"labels": labels, "ownerReferences": [owner]})
+    found = verdicts(dump.assess(tmp_path))
+    assert (len(found), set(found.values())) == (3, expected)

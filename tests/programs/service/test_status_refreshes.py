@@ -8,6 +8,7 @@ import pytest
 
 from scheduler.core.gang import events
 from scheduler.core.gang.parts.reserved_capacity import Purpose, Reservation
+from scheduler.core.model import gangs
 from scheduler.programs.service.loop import capacity_offers, reporters, status_refreshes
 from tests.support import clocks, episodes, mock_clusters
 from tests.support.small_core import core, gang
@@ -28,6 +29,17 @@ def until_idle(machine, search, now):
         assert now < 1000
         refreshed += [name for name, _ in search.turn(machine, now)]
     return refreshed
+
+
+def test_replicas_that_wait_for_their_unit_are_refreshed_in_a_short_queue_too():
+    machine, search = queue_of(0)
+    for name in ("prefill-0", "prefill-1", "decode-0"):
+        stage = name.partition("-")[0]
+        own = gangs.Replica("InferencePool ml/chat", stage, service=gangs.ServiceName("ml", "Deployment", stage))
+        machine.handle(events.GangSubmitted(gang(name, 1, replica=own, serves=True)), 0)
+    assert sorted(until_idle(machine, search, 0)) == ["decode-0", "prefill-0", "prefill-1"]
+    search.follow_units(machine, [machine.queue.waiting["prefill-0"].submitted_gang])
+    assert sorted(until_idle(machine, search, 100)) == ["decode-0", "prefill-1"]
 
 
 @pytest.mark.slow

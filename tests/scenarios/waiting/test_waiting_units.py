@@ -124,6 +124,7 @@ def test_all_replicas_show_the_wait_of_their_unit(quota, spec, words):
         answer = await explain(site, "disaggregatedset")
         assert (answer["blockedBy"], answer["queue"]["total"]) == (["Job default/first"], 1)
         assert f"  decode, prefill: {NEEDS}" in printed(answer)
+        assert not site.events("NoGang")
         assert UNIT in str(await ask(site, "showTop"))
         assert await startable_prefill_replicas(site) == 0
 
