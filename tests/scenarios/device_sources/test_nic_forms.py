@@ -1,0 +1,330 @@
+"""A pod gets the NICs beside its GPUs, in whichever form it requests them and whichever driver publishes them."""
+
+import asyncio
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import yaml
+
+from scheduler.common.apiserver import errors
+from scheduler.core.model import names
+from tests.deploy.installation_on_nodes import manuals
+from tests.scenarios.device_sources import nic_clusters
+from tests.scenarios.device_sources.nic_clusters import DRIVERS, MUSTER, NICS, UNKNOWN, count_pairs, slices_of
+from tests.support import scenarios
+from tests.support.fleets import exactly
+from tests.support.mock_clusters import CLAIMS
+from tests.support.real_servers import SERVERS, SRIOV
+from tests.testbed.fleet.vendor_slices import DRANET
+
+pytestmark = pytest.mark.slow
+
+FORMS = yaml.safe_load(Path(__file__).with_name("nic_forms.yaml").read_text())
+WITH_RAILS = [name for name, server in SERVERS.items() if server.rails]
+HGX, PAIRS = SERVERS["h800-interleaved"], SERVERS["lenovo-sr675-h200-nvl"]
+
+
+@pytest.fixture
+def play(tmp_path, monkeypatch):
+    return lambda driver, scene, **settings: nic_clusters.run(tmp_path, monkeypatch, driver, scene, **settings)
+
+
+def limits(gpus, **spec):
+    """Return a pod that was written for the shared RDMA plugin."""
+    amounts = {"rdma/ib": "1"} | ({"nvidia.com/gpu": str(gpus)} if gpus else {})
+    return {"spec": {"containers": [{"name": "main", "resources": {"limits": amounts}}], **spec}}
+
+
+async def check_every_form(home, is_rail=lambda name: True):
+    """Start pods of one form after another, and empty the node whenever the next one would not fit."""
+    for number, (name, form) in enumerate(FORMS.items()):
+        size = 2 if name.startswith("two") else 1
+        for _ in range(2):
+            gpus = [each for each in home.free() if each.is_gpu]
+            rails = [each for each in home.free() if not each.is_gpu and is_rail(each.name)]
+            if min(len(gpus), len(rails)) < size:
+                await home.clear()
+        if len(rails) < size:
+            continue
+        await home.submit(f"p{number}", form)
+        containers = home.by_container(f"p{number}-0")
+        own_gpus, own_nics = ([each for own in containers for each in own[kind]] for kind in (0, 1))
+        assert len(own_gpus) == len(own_nics) == size and set(own_nics) <= set(rails), (name, containers)
+        assert sum(count_pairs(*own) for own in containers) == count_pairs(own_gpus, rails), (name, containers)
+        if size == 1:  # A larger pod may prefer GPUs with NVLink.
+            assert count_pairs(own_gpus, own_nics) == min(1, count_pairs(gpus, rails)), (name, containers)
+
+
+@pytest.mark.parametrize("driver", DRIVERS)
+@pytest.mark.parametrize("server", WITH_RAILS)
+def test_each_form_gets_a_rail_on_the_switch_of_its_gpu(play, server, driver):
+    async def scene(home):
+        await home.add_node("n", slices_of(SERVERS[server], driver, "n"))
+        await check_every_form(home, lambda name: SERVERS[server].port_of(name).is_rail)
+
+    play(driver, scene)
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_each_form_gets_a_rail_on_the_switch_of_its_gpu_on_a_random_server(play, seed):
+    async def scene(home):
+        await home.add_node("n", slices_of(nic_clusters.random_server(seed), DRIVERS[seed % 4], "n"))
+        await check_every_form(home)
+
+    play(DRIVERS[seed % 4], scene)
+
+
+@pytest.mark.parametrize("name", ["aws-p4d", "oci-gb200"])
+def test_each_form_gets_a_nic_beside_its_gpu_on_the_slices_of_a_real_node(play, traces, name):
+    if not (slices := nic_clusters.captured_slices(traces, name, "n")):
+        pytest.skip("the published traces have no slices of real nodes")
+
+    async def scene(home):
+        await home.add_node("n", slices)
+        await check_every_form(home)
+
+    play(DRANET, scene)
+
+
+@pytest.mark.parametrize("driver", [DRANET, UNKNOWN])
+def test_a_separate_claim_is_counted_across_leaders_and_is_freed_by_preemption(play, driver):
+    async def scene(home):
+        await home.add_node("n", slices_of(replace(HGX, ports=HGX.ports[1:4]), driver, "n"))
+        await home.submit("first", FORMS["separate claims"], 3)
+        await home.cluster.restart()
+        await home.submit("late", FORMS["separate claims"])
+        assert scenarios.running(home.cluster) == {"first"}
+        urgent = FORMS["separate claims"] | {"spec": FORMS["separate claims"]["spec"] | {"priority": 100}}
+        await home.submit("urgent", urgent)
+        await asyncio.sleep(90)
+        assert scenarios.running(home.cluster) == {"urgent", "late"}
+        assert all(count_pairs(*home.by_container(f"{name}-0")[0]) for name in ("urgent", "late"))
+
+    play(driver, scene, preempt="execute")
+
+
+def test_a_claim_for_all_nics_of_a_socket_gets_the_gpus_beside_them(play):
+    async def scene(home):
+        await home.add_node("n", slices_of(HGX, DRANET, "n"))
+        socket = exactly("nics", NICS, 1, "device.attributes['dra.net'].numaNode == 1", allocationMode="All")
+        del socket["exactly"]["count"]
+        spec = {
+            "containers": [{"name": "main", "resources": {"limits": {"nvidia.com/gpu": "4"}}}],
+            "resourceClaims": [{"name": "nics", "resourceClaimTemplateName": "socket"}],
+        }
+        await home.submit("job", {"templates": {"socket": [socket]}, "spec": spec})
+        [(gpus, nics)] = home.by_container("job-0")
+        assert count_pairs(gpus, nics) == len(nics) == 4
+
+    play(DRANET, scene)
+
+
+@pytest.mark.parametrize("case", ["all with a virtual interface", "another toleration"])
+def test_a_claim_that_muster_could_not_serve_as_written_is_left_to_kube_scheduler(play, case):
+    async def scene(home):
+        slices = slices_of(SERVERS["b200-one-gpu-unlinked"], DRANET, "n")
+        slices[1]["spec"]["devices"].append({"name": "ipvlan", "attributes": {"dra.net/rdma": {"bool": True}}})
+        await home.add_node("n", slices)
+        more = {"allocationMode": "All"} if case.startswith("all") else {"tolerations": [{"operator": "Exists"}]}
+        templates = {"nic": [{"name": "nic", "exactly": {"deviceClassName": NICS, **more}}]}
+        await home.submit(
+            "job", FORMS["GPU resource beside a claim that no container names"] | {"templates": templates}
+        )
+        assert not home.cluster.get("pods", "job-0")["spec"].get("schedulingGates")
+        assert [row["device"][:3] for row in home.results(home.cluster.of(CLAIMS))] == ["gpu"]
+
+    play(DRANET, scene)
+
+
+def test_the_resource_of_another_drivers_class_stays_on_a_pod_without_gpu_claims(play):
+    async def scene(home):
+        await home.add_node("n", slices_of(HGX, SRIOV, "n"))
+        for name, more in (("alone", {}), ("plugin", {"amd.com/gpu": "1"})):
+            spec = {"containers": [{"name": "main", "resources": {"limits": {"example.com/nic": "1", **more}}}]}
+            assert "resourceClaims" not in home.admitted({"metadata": {"name": name}, "spec": spec})["spec"]
+
+    play(SRIOV, scene)
+
+
+def test_a_pod_whose_nic_resource_the_webhook_has_missed_starts_and_leaves_the_nic_to_kube_scheduler(play):
+    async def scene(home):
+        await home.add_node("bare", slices_of(HGX, DRANET, "bare")[:1])
+        await home.add_node("n", slices_of(HGX, DRANET, "n"))
+        home.admitted = lambda pod: pod | {"spec": pod["spec"] | {"schedulingGates": [{"name": names.GATE}]}}
+        spec = {
+            "containers": [{"name": "main", "resources": {"requests": {"example.com/nic": "1"}}}],
+            "resourceClaims": [{"name": "gpu", "resourceClaimTemplateName": "gpu"}],
+        }
+        await home.submit("job", FORMS["separate claims"] | {"spec": spec})
+        assert [(row["pool"], row["device"][:3]) for row in home.results(home.cluster.of(CLAIMS))] == [("n", "gpu")]
+
+    play(DRANET, scene)
+
+
+@pytest.mark.parametrize("server", [*WITH_RAILS, *range(4)])
+def test_pods_of_the_shared_plugin_all_start_and_keep_the_rails_of_their_gpus(play, server):
+    server = SERVERS.get(server) or nic_clusters.random_server(server)
+
+    async def scene(home):
+        await home.add_node("n", slices_of(server, MUSTER, "n"))
+        rails = {each for each in home.free() if not each.is_gpu and server.port_of(each.name).is_rail}
+        count = len(server.gpus)
+        for sizes in ([count], [0, *[1] * count, 0], [2, 1, count - 3][: count - 1]):
+            await home.clear()
+            for number, size in enumerate(sizes):
+                await home.submit(f"p{number}", limits(size))
+                if number == 1:
+                    await home.cluster.restart()
+            for number, size in enumerate(sizes):
+                [(gpus, nics)] = home.by_container(f"p{number}-0")
+                assert len(gpus) == size and set(nics) <= rails
+                assert len(nics) >= (max(min(size, len(rails)), len(rails) * size // count) if size else len(rails))
+                assert count_pairs(gpus, nics) == count_pairs(gpus, rails), (sizes, gpus, nics)
+        assert not {"DeviceConflict", "GangInvalid"} & {event["reason"] for event in home.cluster.of("events")}
+
+    play(MUSTER, scene)
+
+
+def test_a_gang_of_the_shared_plugin_spans_different_servers_and_avoids_those_without_nics(play):
+    async def scene(home):
+        for name, server in (("eight", HGX), ("four", PAIRS), ("none", HGX)):
+            slices = slices_of(server, MUSTER, name)
+            for spec in (item["spec"] for item in slices if name == "none" and "devices" in item["spec"]):
+                spec["devices"] = [each for each in spec["devices"] if not each["name"].startswith("nic")]
+            await home.add_node(name, slices)
+        await home.submit("job", limits(8), 2)
+        given = [home.by_container(f"job-{rank}")[0][1] for rank in range(2)]
+        assert sorted((nics[0].node, len(nics)) for nics in given) == [("eight", 8), ("four", 4)]
+        await home.submit("late", limits(1))
+        assert scenarios.running(home.cluster) == {"job"}
+
+    play(MUSTER, scene)
+
+
+def test_a_whole_node_of_the_shared_plugin_starts_with_a_link_down_and_a_sidecar(play):
+    async def scene(home):
+        slices = slices_of(SERVERS["b200-one-gpu-unlinked"], MUSTER, "n")
+        down = next(each for item in slices for each in item["spec"].get("devices", ()) if each["name"] == "nic-3")
+        down["taints"] = [{"key": "example.com/down", "effect": "NoSchedule"}]
+        await home.add_node("n", slices)
+        form = limits(8)
+        form["spec"]["containers"] += limits(0)["spec"]["containers"]
+        await home.submit("job", form)
+        (_, own), (_, of_sidecar) = home.by_container("job-0")
+        assert sorted(nic.name for nic in own) == [f"nic-{i}" for i in range(8) if i != 3] and own == of_sidecar
+
+    play(MUSTER, scene)
+
+
+@pytest.mark.parametrize(
+    ("driver", "server", "each"),
+    [
+        (DRANET, "oci-gb200-v3", 2),
+        (SRIOV, "oci-gb200-v3", 2),
+        (SRIOV, "h20-one-card", 0.5),
+        (UNKNOWN, "dell-xe9680", 1),
+    ],
+)
+def test_another_drivers_nics_are_divided_among_the_gpus(play, driver, server, each):
+    async def scene(home):
+        await home.add_node("n", slices_of(SERVERS[server], driver, "n"))
+        await home.submit("job", limits(2), len(SERVERS[server].gpus) // 2)
+        given = [home.by_container(pod["metadata"]["name"])[0][1] for pod in home.cluster.pods()]
+        assert {len({SERVERS[server].port_of(nic.name) for nic in nics}) for nics in given} == {2 * each}
+        assert len({nic for nics in given for nic in nics}) == len(SERVERS[server].gpus) * each
+
+    play(driver, scene)
+
+
+def test_only_an_administrator_can_have_nics_shared(play):
+    async def scene(home):
+        await home.add_node("n", slices_of(SERVERS["rtx4090-8"], MUSTER, "n"))
+        home.cluster.create(nic_clusters.CLASSES, nic_clusters.live.device_class("unlisted", "nic"))
+        form = limits(1, resourceClaims=[{"name": "nics", "resourceClaimTemplateName": "muster-1xgpu-unlisted"}])
+        del form["spec"]["containers"][0]["resources"]["limits"]["rdma/ib"]
+        for name in ("first", "second"):
+            await home.submit(name, form)
+        assert scenarios.running(home.cluster) == {"first"}
+
+    play(MUSTER, scene)
+
+
+def test_the_guides_manifest_runs_unchanged(play):
+    text = (manuals.ROOT / "deploy/trial/playground/decode.yaml").read_text()
+    assert manuals.blocks("docs/guides/devices.md", "A manifest for an RDMA device plugin", "yaml")[0] in text
+
+    async def scene(home):
+        await home.add_node("n", slices_of(HGX, MUSTER, "n"))
+        spec = yaml.safe_load(text)["spec"]["template"]["spec"]
+        home.cluster.patch("nodes", "n", {"metadata": {"labels": spec["nodeSelector"]}})
+        await home.submit("decode", {"spec": spec})
+        assert count_pairs(*home.by_container("decode-0")[0]) == 2
+
+    play(MUSTER, scene)
+
+
+@pytest.mark.parametrize("driver", [DRANET, UNKNOWN])
+@pytest.mark.parametrize("fault", ["slow", "new leader", "refused"])
+def test_a_start_that_is_interrupted_between_two_claims_still_pairs_all_devices(play, monkeypatch, driver, fault):
+    async def scene(home):
+        await home.add_node("n", slices_of(HGX, driver, "n"))
+        patch, written = home.cluster.home.api.request, []
+
+        async def request(method, path, *body, **more):
+            if method != "GET" and "/resourceclaims/" in path and path.endswith("/status"):
+                written.append(path)
+                if len(written) == 6:
+                    await asyncio.sleep(5)
+                    if fault == "refused":
+                        raise errors.ApiError(422, "Invalid", "not this time")
+            return await patch(method, path, *body, **more)
+
+        monkeypatch.setattr(home.cluster.home.api, "request", request)
+        await home.submit("job", FORMS["separate claims"], 4)
+        assert len(written) >= 6 and not scenarios.running(home.cluster)
+        if fault == "new leader":
+            await home.cluster.restart()
+        await asyncio.sleep(60)
+        await home.submit("rest", FORMS["separate claims"], 4)
+        given = [home.by_container(pod["metadata"]["name"])[0] for pod in home.cluster.pods()]
+        assert [count_pairs(*own) for own in given] == [1] * 8 and len({nics[0] for _, nics in given}) == 8
+
+    play(driver, scene)
+
+
+def test_muster_binds_a_pod_with_a_separate_claim_itself(play):
+    async def scene(home):
+        await home.add_node("n", slices_of(HGX, DRANET, "n"))
+        form = FORMS["separate claims"]
+        await home.submit("job", form | {"spec": form["spec"] | {"schedulerName": names.SCHEDULER}})
+        assert count_pairs(*home.by_container("job-0")[0]) == 1
+
+    play(DRANET, scene, bind_pods=True)
+
+
+def test_pods_that_name_one_claim_for_a_nic_keep_it_until_the_last_has_ended(play):
+    async def scene(home):
+        await home.add_node("n", slices_of(replace(HGX, ports=HGX.ports[1:2]), DRANET, "n"))
+        await home.submit("job", FORMS["GPU resource beside a named claim with alternatives"], 2)
+        (first, nics), (second, same) = (home.by_container(f"job-{rank}")[0] for rank in range(2))
+        assert nics == same and count_pairs(first + second, nics) == 1
+        await home.submit("late", FORMS["separate claims"])
+        home.cluster.delete("pods", "job-0", 0)
+        await asyncio.sleep(30)
+        assert scenarios.running(home.cluster) == {"job"}
+
+    play(DRANET, scene)
+
+
+def test_a_pod_that_stays_on_the_device_plugin_keeps_the_shared_plugin_too(play):
+    async def scene(home):
+        other = limits(0)
+        other["spec"]["containers"][0]["resources"]["limits"]["amd.com/gpu"] = "1"
+        assert "resourceClaims" not in home.admitted({"metadata": {"name": "p"}, **other})["spec"]
+        home.cluster.patch("namespaces", "default", {"metadata": {"labels": {names.DEVICE_PLUGIN: "true"}}})
+        await asyncio.sleep(1)
+        for gpus in (0, 1):
+            assert "resourceClaims" not in home.admitted({"metadata": {"name": "p"}, **limits(gpus)})["spec"]
+
+    play(MUSTER, scene)
