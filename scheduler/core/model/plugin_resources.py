@@ -94,6 +94,16 @@ def whole_accelerator_resources() -> tuple[str, ...]:
     return *WHOLE_DEVICE_RESOURCES, *_extra_resources
 
 
+def suggests_nics(name: str) -> bool:
+    """Return whether a resource or a DeviceClass has a usual name for NICs. Administrators can choose any other too.
+
+    >>> [suggests_nics(name) for name in ("rdma/ib", "vpc.amazonaws.com/efa", "example.com/default")]
+    [True, True, False]
+    """
+    words = r"rdma|roce|sriov|mlnx|mellanox|infiniband|hca|hostdev|network|(?<![a-z])(efa|ib|v?nics?|vfs?)(?![a-z])"
+    return bool(re.search(words, name.lower()))
+
+
 def is_plugin_resource_name(device_kind: str) -> bool:
     """Return whether a kind of device is a device plugin's resource name, such as ``amd.com/gpu``.
 

@@ -31,6 +31,7 @@ from scheduler.inputs.claims import needs
 from scheduler.inputs.cluster import caches, ownership, shared_claims
 from scheduler.inputs.objects import claims, node_selection, nodes, pods
 from scheduler.inputs.workloads import gang_specs, observed_gangs, plans
+from scheduler.inputs.workloads.roles import has_devices
 
 STANDBY = (
     "this replica is a standby and reports only what it sees in the API; only the leader knows the queue, the "
@@ -457,7 +458,7 @@ class Explain:
             asked = self.loop.view.wanted(pod, self.loop.compiled)
         except (gang_specs.NotYet, needs.RequestError) as problem:
             return "", str(problem)
-        return (gang_messages.asks(asked), "") if asked.gpus or asked.nics or asked.accelerators else ("", "")
+        return (gang_messages.asks(asked), "") if has_devices(asked) else ("", "")
 
     def _watches(self, pod: pods.Pod) -> str:
         """Return the explanation for an unbound pod that only requests admin access to Muster's devices, else ""."""

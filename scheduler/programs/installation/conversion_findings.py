@@ -22,9 +22,6 @@ EFA = "vpc.amazonaws.com/efa"
 MULTUS = "k8s.v1.cni.cncf.io/networks"
 REPLICAS = "nvidia.com/gpu.replicas"
 
-NIC_NAME = re.compile(r"rdma|roce|infiniband|sriov|mlnx|mellanox|hostdev|(?<![a-z])(ib|efa|nics?|vfs?)(?![a-z])")
-"""Administrators name the resources of NIC plugins, and nothing in the API says what they count."""
-
 SHARED_NAME = re.compile(r"^rdma/|shared")
 """The shared RDMA plugin uses the prefix ``rdma/`` unless it is given another."""
 
@@ -97,7 +94,7 @@ def of(cluster: Cluster) -> Iterator[Finding]:
         declared = device_classes.of_resource(cluster.classes, resource)
         if declared and not is_accelerator and resource not in cluster.replicas:
             continue  # The webhook converts it without being told.
-        if not (is_accelerator or NIC_NAME.search(resource.lower())):
+        if not (is_accelerator or plugin_resources.suggests_nics(resource)):
             continue
         target, why_not = (
             (declared.name, "") if declared else (_for_gpus if is_accelerator else _for_nics)(resource, cluster)

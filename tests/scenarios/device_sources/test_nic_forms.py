@@ -101,7 +101,7 @@ def test_a_separate_claim_is_counted_across_leaders_and_is_freed_by_preemption(p
         assert scenarios.running(home.cluster) == {"urgent", "late"}
         assert all(count_pairs(*home.by_container(f"{name}-0")[0]) for name in ("urgent", "late"))
 
-    play(driver, scene, preempt="execute")
+    play(driver, scene)
 
 
 def test_a_claim_for_all_nics_of_a_socket_gets_the_gpus_beside_them(play):

@@ -1,7 +1,6 @@
 """Reads from a gang's pods how they get NICs and IMEX channels, beside the devices that Muster chooses."""
 
 import contextlib
-import re
 from dataclasses import replace
 
 from scheduler.core.model import claims, nodes, plugin_resources
@@ -15,9 +14,6 @@ from scheduler.inputs.workloads import observed_gangs
 
 NETWORK_ANNOTATIONS = ("k8s.v1.cni.cncf.io/networks", "networking.gke.io/interfaces")
 """With these, Multus or GKE attaches further interfaces to a pod."""
-
-NIC_RESOURCE = re.compile(r"rdma|roce|sriov|mlnx|mellanox|infiniband|hca|network|(?<![a-z])(efa|ib|v?nics?)(?![a-z])")
-"""Matches the usual names of device plugins' resources for NICs. Any other resource may be a NIC too."""
 
 
 def of_gang(
@@ -65,7 +61,7 @@ def _gives_channel(cache: caches.ClusterCache, node: nodes.NodeTopology) -> bool
 
 def _of_pod(cache: caches.ClusterCache, pod: pods.Pod, has_peers: bool) -> link_access.PodAccess:
     others = [name for name, count in pod.extended if count and not plugin_resources.is_accelerator_resource(name)]
-    resource = next((name for name in others if name not in pod.claimed and NIC_RESOURCE.search(name.lower())), "")
+    resource = next((name for name in others if name not in pod.claimed and plugin_resources.suggests_nics(name)), "")
     may_have_nics = bool(others) or pod.is_privileged or not pod.annotations.keys().isdisjoint(NETWORK_ANNOTATIONS)
     has_channel, specs = pod.names_imex_channel, {}
     with contextlib.suppress(needs.RequestError):  # A claim has been deleted since.
@@ -77,7 +73,7 @@ def _of_pod(cache: caches.ClusterCache, pod: pods.Pod, has_peers: bool) -> link_
         classes = {request.device_class: device_class} if device_class else {}
         if any(claims.COMPUTE_DOMAIN_DRIVER in text for text in device_classes.selectors_of(request, classes)):
             has_channel = True
-        elif NIC_RESOURCE.search(request.device_class):
+        elif plugin_resources.suggests_nics(request.device_class):
             may_have_nics = True
         elif "cpu" not in request.device_class:
             may_have_nics |= not claim_drivers.planned(request, classes, cache.live.catalog())
