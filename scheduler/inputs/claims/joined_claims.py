@@ -92,10 +92,10 @@ def _compare_with_supply(request: claims.Request, classes: Classes, catalog: dev
             match = catalog.match(device_catalog.DeviceFilter(selectors))
         except device_catalog.SelectorError:
             return None
-        if not match.most or request.capacity:
+        if request.capacity:
             return None
         counts = {node: len(own) for node, _, own in catalog.by_node(match)}
-        is_pci = True
+        is_pci = bool(match.most)
     published = claim_drivers.supply(claim_drivers.kind_of(request), classes, catalog).devices
     for node in (machine.topology.name for alike in catalog.machines for machine in alike):
         there = len(published.get(node, ()))

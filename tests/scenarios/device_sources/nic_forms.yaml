@@ -30,6 +30,7 @@ GPU resource beside a named claim with alternatives:
     nic:
       - name: nic
         firstAvailable:
+          - {name: absent, deviceClassName: NIC_CLASS, selectors: [{cel: {expression: "device.driver == 'absent.example.com'"}}]}
           - {name: many, deviceClassName: NIC_CLASS, count: 32}
           - {name: one, deviceClassName: NIC_CLASS}
   spec:
