@@ -1,17 +1,22 @@
 """Sizes the claim that stands for "the NICs of my GPUs", which a conversion with ``:per-gpu`` gives a pod.
 
 A pod with a quarter of a node's GPUs gets a quarter of its NICs for itself, so the number differs from node to node. If
-that would be less than one NIC for each GPU, the pod shares the NICs nearest to its GPUs with other pods, as it did under
-the shared RDMA plugin. Only Muster's driver can prepare a NIC for several claims.
+a node's GPUs cannot all have their nearest NICs for themselves, the pod shares those with other pods, as it did under the
+shared RDMA plugin. Only Muster's driver can prepare a NIC for several claims.
 """
 
 import itertools
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
 from scheduler.core.model import claims, devices, nodes
 from scheduler.inputs.claims import device_catalog, needs
 from scheduler.inputs.objects.claims import Request, Spec
+
+type Distances = Mapping[devices.Nic, tuple[int, int]]
+"""How far one GPU is from each NIC: the loss of speed, and then the PCIe distance."""
 
 SHARED = "shared-nics"
 """The kind of a `Need` for NICs that other pods may use too. The engine does not count them."""
@@ -43,37 +48,73 @@ def _whole_gpus(wanted: Iterable[needs.Need]) -> int:
     return sum(need.count for need in wanted if need.kind == "gpu" and need.milli == devices.WHOLE_GPU_MILLI)
 
 
+class _Stock(NamedTuple):
+    """A node's matching devices: their number and that of their ports, and whether pods can share them.
+
+    `is_even` means that each GPU can have equally many of its nearest NICs for itself, with none left over.
+    """
+
+    machine: nodes.NodeTopology
+    nics: int
+    ports: int = 0
+    can_share: bool = False
+    is_even: bool = False
+
+    def part_for(self, gpus: int) -> int:
+        """Return how many of the devices a pod with so many whole GPUs gets for itself, or 0 if it gets none here."""
+        size = len(self.machine.gpus)
+        if not self.nics or gpus > size or (self.can_share and not (gpus and self.is_even)):
+            return 0
+        part = max(self.ports, min(self.nics, size)) * gpus // max(1, size)
+        return min(max(1, part), claims.MAX_RESULTS)
+
+
 def _variants(need: needs.Need, gpus: int, catalog: device_catalog.Catalog) -> Iterator[needs.Need]:
     """Yield a variant for each number of NICs that is the pod's part on some node, largest first, and then one that shares."""
-    nodes_by_count, sharing = dict[int, set[str]](), set[str]()
-    for machine, nics, ports, can_share in _stocks(need, catalog):
-        if can_share:
-            sharing.add(machine.name)
-        if nics and gpus <= (size := len(machine.gpus)) and not (can_share and (not gpus or nics < size)):
-            part = max(ports, min(nics, size)) * gpus // max(1, size)
-            nodes_by_count.setdefault(min(max(1, part), claims.MAX_RESULTS), set()).add(machine.name)
-    every = {machine.topology.name for alike in catalog.machines for machine in alike}
-    for count in sorted(nodes_by_count, reverse=True):
-        yield replace(need, count=count, closed=tuple(sorted({*need.closed, *every - nodes_by_count[count]})))
-    if sharing:
+    stocks = list(_stocks(need, catalog))
+    parts = {stock.machine.name: stock.part_for(gpus) for stock in stocks}
+    for count in sorted(set(parts.values()) - {0}, reverse=True):
+        others = (node for node, part in parts.items() if part != count)
+        yield replace(need, count=count, closed=tuple(sorted({*need.closed, *others})))
+    if sharing := {stock.machine.name for stock in stocks if stock.can_share}:
         closed = tuple(sorted(set(catalog.nodes) - sharing))
         yield replace(need, request=claims.SHARED_NICS, kind=SHARED, count=0, closed=closed)
 
 
-def _stocks(need: needs.Need, catalog: device_catalog.Catalog) -> Iterator[tuple[nodes.NodeTopology, int, int, bool]]:
-    """Yield each node with the number of matching devices, the number of their ports, and whether pods can share them."""
+def _stocks(need: needs.Need, catalog: device_catalog.Catalog) -> Iterator[_Stock]:
     if need.of_other:
         matching = catalog.match_others(need.wanted.selectors)
         for machine in (own.topology for alike in catalog.machines for own in alike):
-            yield machine, len(matching.get(machine.name, ())), 0, False
+            yield _Stock(machine, len(matching.get(machine.name, ())))
         return
     match = catalog.match(need.wanted)
     for device_set, names, machines in zip(catalog.device_sets, match.devices, catalog.machines, strict=True):
-        nics = [nic for name in names if isinstance(nic := device_set.devices[name].real, devices.Nic)]
+        first, shareable = machines[0].topology, names - device_set.attached
+        nics = [nic for nic in first.nics if nic.device_name in names]
         ports = len({(nic.driver, nic.port or nic.device_name) for nic in nics})
+        is_even = bool(shareable and first.gpus) and _is_even(_distances(catalog, first, range(len(first.gpus)), nics))
         for own in machines:
-            usable = names.difference(device_set.attached, (name for name, _ in own.taints))
-            yield own.topology, len(nics), ports, bool(usable)
+            can_share = bool(shareable.difference(name for name, _ in own.taints))
+            yield _Stock(own.topology, len(nics), ports, can_share, is_even)
+
+
+def _is_even(distances: Sequence[Distances]) -> bool:
+    gpus_by_nics = Counter(map(_nearest, distances))
+    each, rest = divmod(len(distances[0]), len(distances))
+    is_covered = len(frozenset().union(*gpus_by_nics)) == len(distances[0])
+    return is_covered and not rest and all(len(nics) == each * gpus for nics, gpus in gpus_by_nics.items())
+
+
+def _distances(
+    catalog: device_catalog.Catalog, machine: nodes.NodeTopology, gpus: Iterable[int], nics: Sequence[devices.Nic]
+) -> list[Distances]:
+    wires = catalog.link_tables(machine).wires
+    return [{nic: (wires.nic_loss[gpu][nic.index], wires.nic_distance[gpu][nic.index]) for nic in nics} for gpu in gpus]
+
+
+def _nearest(distances: Distances) -> frozenset[devices.Nic]:
+    least = min(distances.values())
+    return frozenset(nic for nic, distance in distances.items() if distance == least)
 
 
 def choose_shared(
@@ -86,11 +127,8 @@ def choose_shared(
     nics = [nic for nic in machine.nics if nic.device_name in usable]
     gpus = {*grant.gpus, *(gpu for gpu, _ in grant.partitions)}
     if gpus and nics:
-        wires = catalog.link_tables(machine).wires
-        distances = [
-            {nic: (wires.nic_loss[gpu][nic.index], wires.nic_distance[gpu][nic.index]) for nic in nics} for gpu in gpus
-        ]
-        nearest = {nic for own in distances for nic in nics if own[nic] == min(own.values())}
+        distances = _distances(catalog, machine, gpus, nics)
+        nearest = frozenset().union(*map(_nearest, distances))
         nics.sort(key=lambda nic: (nic not in nearest, min(own[nic] for own in distances)))
         nics = sorted(nics[: max(len(nearest), len(gpus))], key=lambda nic: nic.index)
     return [nic.device_name for nic in nics[: claims.MAX_RESULTS]]

@@ -16,7 +16,7 @@ from scheduler.inputs.cluster import webhook_lookup
 from tests.endpoints.webhook import reviews
 from tests.support import fleets, live, scenarios
 from tests.support.mock_clusters import CLAIMS, TEMPLATES, MockCluster
-from tests.support.real_servers import SRIOV, Port, Server, Slot
+from tests.support.real_servers import INDISTINGUISHABLE, SERVERS, SRIOV, Port, Server, Slot
 from tests.testbed.embedded.requests import patches
 from tests.testbed.fleet import vendor_slices
 from tests.testbed.fleet.vendor_slices import DRANET, NVIDIA, ROOT
@@ -31,7 +31,7 @@ NICS = "nics"
 def slices_of(server, driver, node):
     """Return a server's slices. The driver that Muster does not know is given only the rails."""
     if driver == MUSTER:
-        return server.muster_slices(node)
+        return server.muster_slices(node, "rail*" if server in map(SERVERS.get, INDISTINGUISHABLE) else "")
     if driver == UNKNOWN:
         nics = [vendor_slices.device(f"nic-{nic.index}", {ROOT: nic.pcie_root}) for nic in server.topology().nics]
         nics = [entry for entry, port in zip(nics, server.ports, strict=True) if port.is_rail]
@@ -55,7 +55,7 @@ def captured_slices(traces, name, node):
 
 
 def random_server(seed):
-    """Return a server with 0 to 2 rails and 1 or 2 GPUs on each switch, whose NICs are numbered in any order."""
+    """Return a server with up to two rails and 1 or 2 GPUs on each switch, whose NICs are numbered in any order."""
     draw = random.Random(seed)
     switches = [Slot(root, root % 2, f"s{root}") for root in range(draw.randint(2, 4))]
     gpus = sorted((slot for slot in switches for _ in range(draw.randint(1, 2))), key=lambda slot: slot.numa)
@@ -78,10 +78,9 @@ class NicCluster:
     cluster: MockCluster
     gpu_class: str
 
-    async def add_node(self, name, slices):
-        self.cluster.create(
-            "nodes", {"metadata": {"name": name, "labels": {"kubernetes.io/hostname": name}}, "spec": {}}
-        )
+    async def add_node(self, name, slices, annotations=None):
+        metadata = {"name": name, "labels": {"kubernetes.io/hostname": name}, "annotations": annotations or {}}
+        self.cluster.create("nodes", {"metadata": metadata, "spec": {}})
         self.cluster.patch("nodes", name, {"status": fleets.node_object(name)["status"]}, "status")
         for item in slices:
             self.cluster.create(SLICES, item)

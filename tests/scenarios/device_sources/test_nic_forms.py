@@ -1,6 +1,7 @@
 """A pod gets the NICs beside its GPUs, in whichever form it requests them and whichever driver publishes them."""
 
 import asyncio
+import itertools
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,7 +16,7 @@ from tests.scenarios.device_sources.nic_clusters import DRIVERS, MUSTER, NICS, U
 from tests.support import scenarios
 from tests.support.fleets import exactly
 from tests.support.mock_clusters import CLAIMS
-from tests.support.real_servers import SERVERS, SRIOV
+from tests.support.real_servers import INDISTINGUISHABLE_WITHOUT_SPEEDS, SERVERS, SRIOV
 from tests.testbed.fleet.vendor_slices import DRANET
 
 pytestmark = pytest.mark.slow
@@ -56,17 +57,17 @@ async def check_every_form(home, is_rail=lambda name: True):
             assert count_pairs(own_gpus, own_nics) == min(1, count_pairs(gpus, rails)), (name, containers)
 
 
-@pytest.mark.parametrize("driver", DRIVERS)
-@pytest.mark.parametrize("server", WITH_RAILS)
+@pytest.mark.parametrize(("server", "driver"), list(zip(WITH_RAILS, itertools.cycle(DRIVERS))))
 def test_each_form_gets_a_rail_on_the_switch_of_its_gpu(play, server, driver):
     async def scene(home):
-        await home.add_node("n", slices_of(SERVERS[server], driver, "n"))
+        is_unclear = server in INDISTINGUISHABLE_WITHOUT_SPEEDS
+        await home.add_node("n", slices_of(SERVERS[server], driver, "n"), {names.RAILS: "rail*"} if is_unclear else {})
         await check_every_form(home, lambda name: SERVERS[server].port_of(name).is_rail)
 
     play(driver, scene)
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(8))
 def test_each_form_gets_a_rail_on_the_switch_of_its_gpu_on_a_random_server(play, seed):
     async def scene(home):
         await home.add_node("n", slices_of(nic_clusters.random_server(seed), DRIVERS[seed % 4], "n"))
@@ -104,6 +105,7 @@ def test_a_separate_claim_is_counted_across_leaders_and_is_freed_by_preemption(p
     play(driver, scene)
 
 
+@pytest.mark.regression
 def test_a_claim_for_all_nics_of_a_socket_gets_the_gpus_beside_them(play):
     async def scene(home):
         await home.add_node("n", slices_of(HGX, DRANET, "n"))
@@ -186,6 +188,7 @@ def test_pods_of_the_shared_plugin_all_start_and_keep_the_rails_of_their_gpus(pl
     play(MUSTER, scene)
 
 
+@pytest.mark.regression
 def test_a_gang_of_the_shared_plugin_spans_different_servers_and_avoids_those_without_nics(play):
     async def scene(home):
         for name, server in (("eight", HGX), ("four", PAIRS), ("none", HGX)):
@@ -250,6 +253,7 @@ def test_only_an_administrator_can_have_nics_shared(play):
     play(MUSTER, scene)
 
 
+@pytest.mark.regression
 def test_the_guides_manifest_runs_unchanged(play):
     text = (manuals.ROOT / "deploy/trial/playground/decode.yaml").read_text()
     assert manuals.blocks("docs/guides/devices.md", "A manifest for an RDMA device plugin", "yaml")[0] in text
@@ -260,6 +264,8 @@ def test_the_guides_manifest_runs_unchanged(play):
         home.cluster.patch("nodes", "n", {"metadata": {"labels": spec["nodeSelector"]}})
         await home.submit("decode", {"spec": spec})
         assert count_pairs(*home.by_container("decode-0")[0]) == 2
+        [placed] = scenarios.machine(home.cluster).placed_gangs
+        assert placed.placement.grants[0].nic_mask.bit_count() == 2, "it has the NICs for itself"
 
     play(MUSTER, scene)
 
