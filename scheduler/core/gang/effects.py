@@ -202,6 +202,19 @@ class Eviction(Enum):
     Remedy: None is needed. With `muster.dev/preemptible: "false"`, a job waits for other nodes instead.
     """
 
+    SPARE = (
+        "SpareReplica",
+        EvictionRule(
+            "its unit of serving needs these GPUs for a role that has no replica, and cannot serve without that",
+            for_capacity=True,
+            waits_for_budget=True,
+        ),
+    )
+    """The replica's unit of serving had no replica of another role, such as decode, and that did not fit otherwise.
+
+    Remedy: None is needed. The replica starts again when there is capacity or quota for it.
+    """
+
     YIELDED = (
         "YieldedToShorterJob",
         EvictionRule(

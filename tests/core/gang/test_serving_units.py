@@ -12,6 +12,7 @@ from tests.support import small_core
 from tests.support.small_core import NAMES
 
 STAGES = ("prefill", "decode")
+LIMITED = (tenant_specs.GpuQuota(nominal=tenant_specs.Amount(8), borrowing_limit=tenant_specs.Amount(0)),)
 TENANTS = tuple(
     tenant_specs.Tenant(name, quotas=(tenant_specs.GpuQuota(nominal=tenant_specs.Amount(12)),))
     for name in ("default", "jobs")
@@ -111,9 +112,9 @@ def test_a_unit_that_can_never_be_whole_is_rejected_whole():
 
 
 def test_a_stage_that_is_no_longer_awaited_blocks_nothing():
-    cluster, alone = Cluster(), replica("chat-prefill-0", 2)
-    cluster.submit(alone)
-    cluster.handle(events.GangChanged(replace(alone, replica=replace(alone.replica, awaits=()))))
+    cluster, prefill = Cluster(), replica("chat-prefill-0", 2)
+    cluster.submit(prefill)
+    cluster.handle(events.GangChanged(alone(prefill)))
     assert cluster.stages("chat") == {"prefill"}
 
 
@@ -158,7 +159,7 @@ def test_a_unit_preempts_only_if_that_starts_all_of_it():
 def test_a_spare_replica_is_preempted_before_a_younger_last_one():
     cluster = Cluster(r0n0=4, r0n1=4, r0n2=4)
     early = [replica(f"chat-decode-{number}", 4) for number in range(2)]
-    cluster.submit(*(replace(each, replica=replace(each.replica, awaits=())) for each in early))
+    cluster.submit(*map(alone, early))
     cluster.handle(events.GangSubmitted(replica("chat-prefill-0", 4)), after_s=3600)
     cluster.submit(small_core.gang("urgent", 1, 4, priority=10))
     assert cluster.names(effects.Evict) == ["chat-decode-1"]
@@ -173,14 +174,14 @@ def test_an_older_job_is_preempted_before_a_unit_that_has_worked_more_in_all():
 
 
 @pytest.mark.parametrize(
-    ("decodes", "free", "priority", "left"),
-    [(1, 0, 0, 0), (1, 4, 0, 2), (2, 0, 0, 2), (1, 0, 20, 1)],
+    ("decodes", "free", "preemptible", "left"),
+    [(1, 0, True, 0), (1, 4, True, 2), (2, 0, True, 2), (1, 0, False, 1)],
     ids=["the rest goes too", "it restarts on free GPUs", "a spare replica gives way", "no right to the rest"],
 )
-def test_what_is_left_when_the_last_replica_of_a_stage_is_preempted(decodes, free, priority, left):
+def test_what_is_left_when_the_last_replica_of_a_stage_is_preempted(decodes, free, preemptible, left):
     cluster = Cluster(r0n0=4, r0n1=4, r0n2=4 * (decodes - 1), r1n0=free)
     cluster.submit(replica("chat-prefill-0", 4))
-    cluster.submit(*(replica(f"chat-decode-{number}", 4, priority=priority) for number in range(decodes)))
+    cluster.submit(*(replica(f"chat-decode-{number}", 4, preemptible=preemptible) for number in range(decodes)))
     elsewhere = set(NAMES) - set(cluster.nodes["chat-prefill-0"])
     cluster.submit(gangs.with_excluded_domains(small_core.gang("urgent", 1, 4, priority=10), elsewhere))
     assert "urgent" in cluster.nodes
@@ -202,6 +203,53 @@ def test_a_replica_that_leaves_enough_capacity_needs_no_placement_of_the_whole_u
     monkeypatch.delattr(unit_domains, "_with_replicas")
     cluster.submit(*(replica(f"chat-{stage}-{number}", 1, sizes=sizes) for number in (1, 2, 3) for stage in STAGES))
     assert (len(cluster.of("chat")), len(cluster.racks("chat"))) == (8, 1)
+
+
+def alone(gang):
+    return replace(gang, replica=replace(gang.replica, awaits=()))
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("first_gpus", [4, 2], ids=["larger", "for a full node"])
+def test_a_replica_that_does_not_fit_blocks_no_other_of_its_stage(first_gpus):
+    cluster = Cluster(r0n0=2, r0n1=2)
+    first = replica("chat-decode-0", first_gpus)
+    cluster.submit(
+        replica("chat-prefill-0", 2), gangs.with_excluded_domains(first, NAMES[:3] if first_gpus == 2 else [])
+    )
+    assert not cluster.of("chat")
+    cluster.submit(replica("chat-decode-1", 2))
+    assert cluster.of("chat").keys() == {"chat-prefill-0", "chat-decode-1"}
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize(("preemptible", "evicted"), [(True, 2), (False, 0)])
+def test_spare_replicas_give_way_to_the_stage_that_their_unit_lacks(preemptible, evicted):
+    cluster = Cluster(r0n0=4, r0n1=4)
+    cluster.submit(*(alone(replica(f"chat-prefill-{number}", 2, preemptible=preemptible)) for number in range(4)))
+    cluster.submit(replica("chat-decode-0", 4))
+    assert (len(cluster.names(effects.Evict)), "chat-decode-0" in cluster.nodes) == (evicted, bool(evicted))
+    assert "chat-prefill-0" in cluster.nodes
+
+
+def test_spare_replicas_free_the_quota_that_their_unit_lacks_but_the_last_one_stays():
+    cluster = Cluster()
+    cluster.handle(events.TenantsChanged(tuple(replace(each, quotas=LIMITED) for each in TENANTS)))
+    cluster.submit(*(alone(replica(f"chat-prefill-{number}", 2)) for number in range(4)))
+    cluster.submit(replica("chat-decode-0", 4, pods=2))
+    assert not cluster.names(effects.Evict)
+    cluster.submit(replica("chat-decode-1", 4))
+    assert (len(cluster.names(effects.Evict)), cluster.stages("chat")) == (2, set(STAGES))
+
+
+@pytest.mark.regression
+def test_the_last_replica_of_a_stage_has_the_highest_priority_of_its_unit():
+    cluster = Cluster(r0n0=4, r0n1=4)
+    cluster.submit(small_core.gang("job", 2, 4, priority=10))
+    cluster.submit(replica("chat-prefill-0", 4), replica("chat-decode-0", 4, priority=20))
+    cluster.handle(events.GangChanged(small_core.gang("job", 1, 4, priority=10)))
+    cluster.submit(replica("chat-decode-1", 4, priority=20))
+    assert cluster.of("chat").keys() == {"chat-prefill-0", "chat-decode-0"}
 
 
 STEPS = strategies.lists(
@@ -242,6 +290,11 @@ def test_no_start_leaves_half_a_unit_and_none_waits_for_good(steps, mode, has_te
             assert name.startswith("job") or name not in cluster.nodes or cluster.stages(name[:2]) == set(STAGES)
         for name in cluster.names(effects.Evict) if not has_tenants else ():  # A quota can protect the rest.
             assert name.startswith("job") or len(cluster.stages(name[:2])) != 1 or not was_whole[name[:2]]
+        for spare in (
+            each.gang.name for each in cluster.last if getattr(each, "reason", None) is effects.Eviction.SPARE
+        ):
+            assert not was_whole[spare[:2]]
+            assert cluster.stages(spare[:2]) == set(STAGES)
         for name in submitted.keys() - cluster.nodes.keys():
             assert cluster.machine.wait_reason(name).gang == name
         assert cluster.machine.copy().queue.waiting.keys() == submitted.keys() - cluster.nodes.keys()
@@ -249,7 +302,6 @@ def test_no_start_leaves_half_a_unit_and_none_waits_for_good(steps, mode, has_te
     # Alone in the cluster, a unit that has a replica of each stage serves, wherever its running ones are.
     for name in [name for name in submitted if not name.startswith("u1-")]:
         cluster.end(submitted.pop(name).name)
-    has_gpus = len(cluster.nodes) < 12  # Each node holds two of its replicas.
-    if has_gpus and {name.split("-")[1] for name in submitted} == set(STAGES):
+    if {name.split("-")[1] for name in submitted} == set(STAGES):
         assert cluster.stages("u1") == set(STAGES)
         assert len(cluster.nodes) == min(len(submitted), 12)

@@ -16,7 +16,7 @@ from scheduler.core.snapshot import topologies
 def join_replicas(replicas: Sequence[gangs.Gang], fleet: topologies.Topology) -> serving_units.JointGang | None:
     """Return one gang with the pods and rules of all `replicas`, or None if one gang cannot express those rules.
 
-    As in any gang whose pods differ, the lowest priority counts.
+    It has the highest of their priorities, which also protects them once they run; see `PlacedGangs.lost_with`.
     """
     if len({(each.within, each.alike, each.admitted_by and each.admitted_by.queue) for each in replicas}) > 1:
         return None
@@ -44,7 +44,7 @@ def join_replicas(replicas: Sequence[gangs.Gang], fleet: topologies.Topology) ->
         ),
         companions=None,  # Each replica finds nodes for its pods without devices when its plan is written.
         communicates=any(part.communicates and part.size > 1 for part in joined),
-        priority=min(each.priority for each in replicas),
+        priority=max(each.priority for each in replicas),
         pod_priority=min(each.kube_scheduler_priority for each in replicas),
         preempts=all(each.preempts for each in replicas),
         preemptible=all(each.preemptible for each in replicas),

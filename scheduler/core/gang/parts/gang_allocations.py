@@ -316,6 +316,19 @@ class PlacedGangs:
         """Return the gangs of a unit of serving, in start order."""
         return [self._by_name[name] for name in self._by_unit.get(unit, ())]
 
+    def lost_with(self, name: str) -> list[PlacedGang]:
+        """Return the gangs whose work counts as lost if one is evicted.
+
+        Each stage of a unit of serving keeps its oldest replica longest, which therefore stands for the whole unit.
+        """
+        own = self._by_name[name]
+        if (unit := serving_units.unit_of(own.gang)) is None:
+            return [own]
+        members, stage = self.of_unit(unit), serving_units.stage_of(own.gang)
+        same = [each for each in members if serving_units.stage_of(each.gang) == stage]
+        oldest = min(same, key=lambda each: (each.started_at, each.submission_number)).gang.name
+        return members if len(same) < len(members) and oldest in (name, *own.gang.parents) else [own]
+
     def units(self) -> Collection[serving_units.UnitKey]:
         """Return the units of serving that have placed gangs."""
         return self._by_unit.keys()

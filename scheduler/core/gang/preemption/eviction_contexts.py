@@ -8,7 +8,7 @@ from scheduler.core.gang import effects
 from scheduler.core.gang.parts import eviction_notices, gang_allocations, scheduling_histories, shared_budgets
 from scheduler.core.gang.preemption import fair_share_victims
 from scheduler.core.gang.tenants import accounts, quotas, tenant_trees
-from scheduler.core.model import divisions, gangs, serving_units
+from scheduler.core.model import divisions, gangs
 from scheduler.core.placement.evictions import spare_pods, victim_search
 
 RESTART_GPU_S = 600
@@ -264,22 +264,11 @@ class EvictionContext:
         return trial
 
     def eviction_cost_gpu_s(self, name: str) -> int:
-        """Return the cost by which victims and moves are compared: the gang's work, and the restarts of its pods.
-
-        The replica that each stage of a unit of serving keeps longest costs as much as the whole unit, so that spare
-        replicas go first.
-        """
-        lost = [self.placed_gangs[name]]
-        if unit := serving_units.unit_of(lost[0].gang):
-            members, stage = self.placed_gangs.of_unit(unit), serving_units.stage_of(lost[0].gang)
-            same = [each for each in members if serving_units.stage_of(each.gang) == stage]
-            oldest = min(same, key=lambda each: (each.started_at, each.submission_number)).gang.name
-            if len(same) < len(members) and (name == oldest or oldest in lost[0].gang.parents):
-                lost = members
+        """Return the cost by which victims and moves are compared: the lost work, and the restarts of the pods."""
         return sum(
             self.lost_work_cost_gpu_s(each.gang.name)
             + self.restart_cost_gpu_s(each.gang.name, len(each.placement.grants))
-            for each in lost
+            for each in self.placed_gangs.lost_with(name)
         )
 
     def partial_eviction_cost_gpu_s(self, victim: victim_search.CandidateVictim) -> int:

@@ -9,6 +9,7 @@ The strategies differ in whose capacity they take. A waiting gang tries them in 
 5. replicas of services, which move one at a time: `replica_moves.py`
 6. with `--defragment`, any gang that may move: `moves.py`
 7. gangs together with pods outside the gangs: `preemptions.py`
+8. at the end of a round, the spare replicas of its own unit of serving: `spare_replicas.py`
 
 A gang that lacks quota skips free capacity, and starts only if its victims free that quota. Of equivalent gangs, only
 the first searches for moves. An offer tries the same preemptions, and is made only if one of them evicts a gang.

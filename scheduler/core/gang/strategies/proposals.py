@@ -23,7 +23,7 @@ class Strategy(enum.Enum):
 
     START = "a waiting gang takes free capacity in its turn"
     BACKFILL = "a job that can restart takes nodes that are reserved for a starving one"
-    HANDOVER = "a gang starts ahead of the queue, because capacity was set aside for it"
+    HANDOVER = "a gang starts ahead of the queue, because capacity was set aside for it or for its unit"
     REPAIR = "a running gang takes free capacity for new pods"
     TERMINATING = "a waiting gang takes what terminating pods will free"
     UNPLANNED = "kube-scheduler preempts unplanned pods with devices"
