@@ -172,7 +172,8 @@ class Reason(Enum):
 
     QUEUED = "BehindInQueue"
     """Another gang is ahead in the queue and this one may not overtake it, or the free capacity or quota is reserved
-    for that gang. GPUs can be idle while the gang is waiting.
+    for that gang. A replica for prefill or decode also has this reason while it waits for one of the other role. GPUs
+    can be idle while the gang is waiting.
 
     Remedy: Look at why the gang that the message names is waiting. An administrator can change the order with
         `kubectl muster priority`. With `--queue quick` or `easy`, a short job can start earlier if it declares
