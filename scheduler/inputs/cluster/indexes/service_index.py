@@ -1,6 +1,7 @@
 """Collects the objects and the pods with devices of each service."""
 
 from collections import defaultdict
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from scheduler.core.model import plugin_resources
@@ -32,11 +33,11 @@ class ServiceIndex:
 
     def with_templates(self) -> list[services.Service]:
         """Return the services whose replicas are single pods with devices, also if they have none now."""
-        return [self[name] for name in sorted(self._specs) if self._specs[name].template]
+        return [self[name] for name, spec in sorted(self._outermost_specs()) if spec.template]
 
     def in_namespace(self, namespace: str) -> list[services.Service]:
         """Return a namespace's services that have or would create pods with devices."""
-        with_devices = (name for name, spec in self._specs.items() if spec.templates)
+        with_devices = (name for name, spec in self._outermost_specs() if spec.templates)
         return [self[name] for name in sorted({name for name in (*with_devices, *self._pods) if name[0] == namespace})]
 
     def with_pods(self) -> list[ServiceName]:
@@ -63,6 +64,15 @@ class ServiceIndex:
             return sorted(self._pods.get(name, ()))
         every = self._pods.get(name, ()) if after.enough != (before.enough if before else 0) else ()
         return sorted(key for key in every if (pod := self.store["pods"].get(key)) and not pod.node)
+
+    def _outermost_specs(self) -> Iterator[tuple[ServiceName, service_specs.ServiceSpec]]:
+        """Leave out the objects through which another service, or a leader pod, creates pods. Those count for it."""
+        outer = {"Pod", *(each.kind for each in operators.registry().serving)}
+        return (
+            (name, spec)
+            for name, spec in self._specs.items()
+            if spec.controller.kind not in outer or name in self._pods
+        )
 
     def _assemble(self, name: ServiceName) -> services.Service:
         every = [self.store["pods"][key] for key in sorted(self._pods[name])]
