@@ -17,7 +17,7 @@ from scheduler.programs.installation.findings import Finding
 SUBJECT = "manifests"
 MANUAL = "docs/reference/installation.md#migrate-from-other-gpu-stacks"
 
-NIC_CLASS, SHARE_CLASS = "nic.muster.dev", "shared.muster.dev"
+NIC_CLASS, HOST_NIC_CLASS, SHARE_CLASS = "nic.muster.dev", "host-nic.muster.dev", "shared.muster.dev"
 EFA = "vpc.amazonaws.com/efa"
 MULTUS = "k8s.v1.cni.cncf.io/networks"
 REPLICAS = "nvidia.com/gpu.replicas"
@@ -28,10 +28,10 @@ SHARED_NAME = re.compile(r"^rdma/|shared")
 
 @dataclass(frozen=True, slots=True)
 class Pod:
-    """The extended resources that a pod requests, whether it has GPUs or claims, and whether Multus attaches networks to it."""
+    """The extended resources that a pod requests, whether it has claims, and whether Multus attaches networks to it."""
 
     resources: frozenset[str]
-    has_gpus: bool
+    has_claims: bool
     uses_multus: bool
 
 
@@ -89,16 +89,19 @@ def of(cluster: Cluster) -> Iterator[Finding]:
     """Yield the chart values for the resources that can be converted, and the reason for each that cannot."""
     counts = Counter(resource for pod in cluster.pods for resource in pod.resources)
     targets, kept = dict[str, str](), dict[str, list[str]]()
-    for resource in sorted(counts.keys() - cluster.converted.keys()):
+    unconverted = sorted(counts.keys() - cluster.converted.keys())
+    for resource in sorted(unconverted, key=lambda each: not plugin_resources.is_accelerator_resource(each)):
         is_accelerator = plugin_resources.is_accelerator_resource(resource)
         declared = device_classes.of_resource(cluster.classes, resource)
         if declared and not is_accelerator and resource not in cluster.replicas:
             continue  # The webhook converts it without being told.
         if not (is_accelerator or plugin_resources.suggests_nics(resource)):
             continue
-        target, why_not = (
-            (declared.name, "") if declared else (_for_gpus if is_accelerator else _for_nics)(resource, cluster)
-        )
+        if declared or is_accelerator:
+            target, why_not = (declared.name, "") if declared else _for_gpus(resource, cluster)
+        else:
+            gpu_resources = set(filter(plugin_resources.is_accelerator_resource, (*cluster.converted, *targets)))
+            target, why_not = _for_nics(resource, gpu_resources, cluster)
         if target:
             targets[resource] = target
         else:
@@ -139,17 +142,27 @@ def _for_gpus(resource: str, cluster: Cluster) -> tuple[str, str]:
     return f"{SHARE_CLASS}:{max(1, devices.WHOLE_GPU_MILLI // replicas)}", ""
 
 
-def _for_nics(resource: str, cluster: Cluster) -> tuple[str, str]:
-    """Return the conversion of a NIC plugin's resource, or "" and the reason."""
+def _is_shared(resource: str) -> bool:
+    return resource != EFA and plugin_resources.suggests_nics(resource) and bool(SHARED_NAME.search(resource))
+
+
+def _for_nics(resource: str, gpu_resources: set[str], cluster: Cluster) -> tuple[str, str]:
+    """Return the conversion of a NIC plugin's resource, or "" and the reason. `gpu_resources` become claims."""
     users = [pod for pod in cluster.pods if resource in pod.resources]
-    if not any(pod.has_gpus for pod in users):
-        return "", "no pod requests it together with GPUs"
-    is_shared = resource != EFA and bool(SHARED_NAME.search(resource))
-    if not is_shared and (resource != EFA or any(pod.uses_multus for pod in users)):
+    with_gpus = [pod for pod in users if pod.has_claims or pod.resources & gpu_resources]
+    if not with_gpus:
+        return "", "no pod requests it together with GPUs of a DRA driver"
+    is_shared, uses_multus = _is_shared(resource), any(pod.uses_multus for pod in users)
+    if not is_shared and (resource != EFA or uses_multus):
         return (
             "",
             "a CNI plugin may attach such devices; to convert it, declare it as the extendedResourceName of a DeviceClass",
         )
+    if uses_multus:
+        return "", "Multus gives these pods interfaces on particular NICs, and Muster could choose other NICs"
+    if any(sum(map(_is_shared, pod.resources)) > 1 for pod in with_gpus) and is_shared:
+        which = f"convert that of the GPUs' network to {NIC_CLASS}:per-gpu, and the other to {HOST_NIC_CLASS}:per-gpu"
+        return "", f"pods request several pools of the shared RDMA plugin; {which}"
     suffix = extended_claims.PER_GPU if is_shared else ""
     if cluster.gpu_driver == claims.DRIVER:
         return NIC_CLASS + suffix, ""
@@ -161,7 +174,7 @@ def _for_nics(resource: str, cluster: Cluster) -> tuple[str, str]:
     has_enough = all(
         cluster.nics[node].total() >= gpus.total() for node, gpus in cluster.gpus.items() if cluster.nics[node]
     )
-    if is_shared and not (has_enough and all(pod.has_gpus for pod in users)):
+    if is_shared and not (has_enough and with_gpus == users):
         return (
             "",
             f"pods cannot share the NICs of {own}, and there are too few to give each GPU and each other pod its own",
@@ -180,8 +193,8 @@ def _pod(item: JsonObject) -> Pod | None:
     containers = (*(spec.get("containers") or ()), *(spec.get("initContainers") or ()))
     limits = (each for own in containers for each in ((own.get("resources") or {}).get("limits") or {}).items())
     resources = frozenset(name for name, amount in limits if "/" in name and quantities.is_positive(amount))
-    has_gpus = bool(spec.get("resourceClaims")) or any(map(plugin_resources.is_accelerator_resource, resources))
-    return Pod(resources, has_gpus, MULTUS in (item["metadata"].get("annotations") or ())) if resources else None
+    uses_multus = MULTUS in (item["metadata"].get("annotations") or ())
+    return Pod(resources, bool(spec.get("resourceClaims")), uses_multus) if resources else None
 
 
 def _offers(item: JsonObject) -> list[tuple[str, int]]:

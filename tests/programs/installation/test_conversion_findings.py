@@ -60,10 +60,10 @@ async def test_the_values_cover_gpus_time_slices_partitions_and_both_kinds_of_ni
 async def test_resources_that_a_conversion_would_break_stay_with_their_plugins(api):
     await clusters_in_use.pod(api, "storage", limits={"rdma/storage": "1"})
     await clusters_in_use.pod(
-        api, "train", limits={"amd.com/gpu": "1", "nvidia.com/hostdev": "1", "nvidia.com/mig-2g.20gb": "1"}
+        api, "train", limits={"amd.com/gpu": "1", "nvidia.com/hostdev": "1", "nvidia.com/mig-2g.20gb": "1", GPU: "1"}
     )
     found, values = await examine(api)
-    assert not values and len(found) == 4 and all("pods keep getting" in each.observation for each in found)
+    assert list(values) == [GPU] and ["pods keep getting" in each.observation for each in found[1:]] == [True] * 4
 
 
 async def test_the_values_keep_the_current_conversions_and_a_resource_that_no_node_has_is_a_warning(api):
@@ -89,3 +89,19 @@ async def test_the_shared_plugin_gives_way_to_dranet_only_if_each_gpu_has_a_nic(
     await add_class(api, "rdma", "device.driver == 'dra.net' && device.attributes['dra.net'].rdma")
     await clusters_in_use.pod(api, "decode", limits={GPU: "1", IB: "1", EFA: "1"})
     assert (await examine(api))[1] == {GPU: NVIDIA, EFA: "rdma", **shared}
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize(
+    ("limits", "annotations", "why"),
+    [
+        ({"aws.amazon.com/neuron": "16", EFA: "8"}, {}, "together with GPUs"),
+        ({GPU: "8", "rdma/compute": "1", "rdma/storage": "1"}, {}, "host-nic.muster.dev:per-gpu"),
+        ({GPU: "8", "rdma/roce_gdr": "1"}, {conversion_findings.MULTUS: "macvlan"}, "Multus"),
+    ],
+)
+async def test_nics_stay_with_their_plugin_if_a_pod_would_get_other_ones(api, limits, annotations, why):
+    await clusters_in_use.pod(api, "train", limits=limits)
+    await api.patch(paths.of("v1", "pods", "default", "train"), {"metadata": {"annotations": annotations}})
+    found, values = await examine(api)
+    assert values.keys() == limits.keys() & {GPU} and why in found[-1].observation
