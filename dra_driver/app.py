@@ -16,7 +16,7 @@ from dra_driver.claim_lifecycle import claim_owner, claims_api, imex_channels, l
 from dra_driver.claims import allocated_claims, checkpoints, locks
 from dra_driver.containers import cdi_files, contents, device_metadata
 from dra_driver.device_sharing import mig_instances
-from dra_driver.devices import inventories, known_devices
+from dra_driver.devices import inventories, known_devices, known_rails
 from dra_driver.health import clearing, fault_events, kept, source, taints, watcher
 from dra_driver.kubelet import health_stream, instances, plugin, sockets
 from dra_driver.metrics import driver_metrics, users, work
@@ -230,6 +230,14 @@ async def run(config: config.Config, probe: probes.Probe) -> None:
                 )
             report_lost_modes(inventory.published)
             inventory.add_listener(report_lost_modes)
+
+            def report_unmatched_rails(machine: nodes.NodeTopology) -> None:
+                facts, patterns = inventory.discovered.nics, observer.rail_patterns()
+                if warning := known_rails.describe_unmatched(machine, facts, patterns):
+                    events.warn(event_reasons.RAILS_NOT_FOUND, warning)
+
+            report_unmatched_rails(inventory.published)
+            inventory.add_listener(report_unmatched_rails)
             measured = work.WorkMetrics()
             publishing = work.Publisher(
                 api,

@@ -95,6 +95,14 @@ Type: Warning
 Remedy: Set `--mig-on-demand`, or enable the mode at each boot.
 """
 
+RAILS_NOT_FOUND = "RailsNotFound"
+"""A name in the node's annotation `muster.dev/rails` matches no NIC. If none of the names matches, the driver recognises
+the rails as it does without the annotation.
+
+Type: Warning
+Remedy: Correct the annotation. The message lists the NICs that are rails now.
+"""
+
 IMEX_NOT_READY = "ImexNotReady"
 """`nvidia-imex` does not work on a node of an NVLink domain. Until it does, the node takes no gang that spans nodes.
 

@@ -66,6 +66,11 @@ class Server:
         """The names of the ports on the GPUs' network."""
         return [port.name for port in self.ports if port.is_rail]
 
+    @property
+    def rails_annotation(self) -> str:
+        """The value with which an administrator names the rails."""
+        return "rail*" if self.rails else "none"
+
     def topology(self, node: str = "node") -> nodes.NodeTopology:
         """Return the hardware, without anything that discovery concludes from it. A NIC's index is its port's."""
 

@@ -242,12 +242,15 @@ def placed(placement: placements.Placement, access: link_access.Access | None = 
     total = sum(len(grant.gpus) if grant.milli else len(grant.partitions) for grant in placement.grants)
     total += sum(grant.nic_mask.bit_count() for grant in placement.grants)
     total += sum(count for grant in placement.grants for _, count in grant.accelerators)
+    has_only_shared_nics = any(requests.SHARED_NIC_USERS in dict(grant.resources) for grant in placement.grants)
+    counted = [reasons.format_count(total, "device")] * bool(total or not has_only_shared_nics)
+    counted += ["shared NICs"] * (has_only_shared_nics or bool(access and access.shares_nics))
     mb_s = access.bandwidth_mb_s(placement) if access else link_access.bandwidth_without_access(placement)
     limit, assumed = "up to " if access and access.assumes_nics else "", wording.links(placement.links_assumed)
     speed = f", predicted {limit}{mb_s / 1000:.0f} GB/s for collective operations{assumed}" if mb_s else ""
     if placement.crossing:
         speed += f", expected to run {placement.crossing / 10:g} % longer than within one domain"
-    return f"{reasons.format_count(pods, 'pod')} on {place}, {reasons.format_count(total, 'device')}{speed}{_served(placement)}"
+    return f"{reasons.format_count(pods, 'pod')} on {place}, {' and '.join(counted)}{speed}{_served(placement)}"
 
 
 def _served(placement: placements.Placement) -> str:

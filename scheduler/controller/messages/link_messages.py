@@ -88,6 +88,9 @@ def of_nics(access: link_access.Access, communicates: bool) -> str:
         return "no bandwidth is predicted, because pods that request no RDMA NIC use the slower pod network"
     if access.nic_resource:
         return f"the kubelet chooses the NICs ({access.nic_resource}), which may not be near the GPUs"
+    if access.shares_nics:
+        doubt = ", so the pods may get less than the predicted bandwidth" * communicates
+        return f"the NICs nearest to the GPUs are shared with other pods{doubt}"
     if access.assumes_nics and communicates:
         return "Muster has not reserved NICs for the pods, so they may get less than the predicted bandwidth"
     return ""

@@ -52,7 +52,7 @@ RAILS = "muster.dev/rails"
 Kind: annotation
 Object: Node
 Set by: administrator
-Values: comma-separated RDMA devices, interfaces or PCI addresses, with the wildcards of a shell, such as `mlx5_[0-3],mlx5_6`
+Values: comma-separated RDMA devices, interfaces or PCI addresses, with shell wildcards, such as `mlx5_[0-3],mlx5_6`, or `none`
 """
 
 FAULTS_CLEARED = "muster.dev/faults-cleared"

@@ -4,7 +4,7 @@ No hardware reports where a cable leads. An administrator can name the rails. Ot
 servers are built: the rails are alike, have RDMA and most of the node's bandwidth, and are next to the GPUs.
 """
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from fnmatch import fnmatchcase
 
@@ -13,6 +13,9 @@ from scheduler.core.model import devices, distances
 type Nics = Sequence[devices.Nic]
 
 ETHERNET = "Ethernet"
+
+NO_RAILS = ("none",)
+"""The patterns of a node that has no rails."""
 
 
 def parse_rail_patterns(text: str) -> tuple[str, ...]:
@@ -27,6 +30,17 @@ def parse_rail_patterns(text: str) -> tuple[str, ...]:
 def is_named(patterns: Iterable[str], names: Collection[str]) -> bool:
     """Return whether one of a port's names or its PCI address matches one of the administrator's patterns."""
     return any(fnmatchcase(name.lower(), pattern) for pattern in patterns for name in names if name)
+
+
+def find_named(patterns: Sequence[str], names_by_index: Mapping[int, Collection[str]]) -> set[int] | None:
+    """Return the ports that an administrator has named, or None if no pattern matches, which is probably a mistake."""
+    named = {index for index, names in names_by_index.items() if is_named(patterns, names)}
+    return named if named or tuple(patterns) == NO_RAILS else None
+
+
+def find_unmatched(patterns: Sequence[str], names: Collection[str]) -> list[str]:
+    """Return the patterns that match none of the names and addresses of a node's ports."""
+    return [] if tuple(patterns) == NO_RAILS else [each for each in patterns if not is_named((each,), names)]
 
 
 def assign_networks(

@@ -84,6 +84,9 @@ class ClusterLookup(Protocol):
         `node` is the pod's `nodeName`, if set. Resources that a device plugin serves there are not converted.
         """
 
+    def applicable_conversions(self, spec: JsonObject, classes: Mapping[str, str]) -> Mapping[str, str]:
+        """Return the conversions without those of NICs that the pod should get from a device plugin."""
+
     def requests_muster_only_devices(self, namespace: str, references: ClaimReferences) -> bool:
         """Return whether any of a pod's claims certainly requests devices that only Muster may allocate."""
 
@@ -174,7 +177,9 @@ def review_pod(
     if resources := _resources_to_convert_to_claims(lookup, asked.namespace, pod.spec):
         try:
             limited = limit_ranges.named(lookup.limit_ranges(asked.namespace), pod, resources)
-            pod, changed, patch = _convert_resources_to_claims(whole(), resources, limited)
+            written = whole()
+            resources = lookup.applicable_conversions(written["spec"], resources)
+            pod, changed, patch = _convert_resources_to_claims(written, resources, limited)
         except (extended_claims.Unclaimable, limit_ranges.Forbidden) as error:
             return admission_review.denied(asked.uid, str(error)), AdmissionVerdict(denied=str(error))
         whole = functools.partial(dict, changed)

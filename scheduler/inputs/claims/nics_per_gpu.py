@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from scheduler.core.model import claims, devices, nodes
+from scheduler.core.model import causes, claims, devices, node_constraints, nodes
 from scheduler.inputs.claims import device_catalog, needs
 from scheduler.inputs.objects.claims import Request, Spec
 
@@ -44,6 +44,17 @@ def sized(
     return itertools.product(*map(variants, wanted))
 
 
+def requirements(
+    wanted: Iterable[needs.Need], catalog: device_catalog.Catalog
+) -> Iterator[node_constraints.Requirement]:
+    """Yield the reason why no variant of a pod may use some nodes, so that its user is not told to wait for them."""
+    for need in (need for need in wanted if need.request in (claims.NICS_PER_GPU, claims.SHARED_NICS)):
+        usable = (stock.machine.name for stock in _on_one_network(need, list(_stocks(need, catalog))))
+        if others := sorted(set(catalog.nodes).difference(usable)):
+            why = "they have no RDMA NIC on the GPUs' network"
+            yield node_constraints.build_excluded_nodes_requirement(others, why, causes.Source.OTHER_DEVICES)
+
+
 def _whole_gpus(wanted: Iterable[needs.Need]) -> int:
     return sum(need.count for need in wanted if need.kind == "gpu" and need.milli == devices.WHOLE_GPU_MILLI)
 
@@ -51,7 +62,8 @@ def _whole_gpus(wanted: Iterable[needs.Need]) -> int:
 class _Stock(NamedTuple):
     """A node's matching devices: their number and that of their ports, and whether pods can share them.
 
-    `is_even` means that each GPU can have equally many of its nearest NICs for itself, with none left over.
+    `is_even` means that each GPU can have equally many of its nearest NICs for itself, with none left over. `is_general`
+    means that the node has no rails.
     """
 
     machine: nodes.NodeTopology
@@ -59,6 +71,8 @@ class _Stock(NamedTuple):
     ports: int = 0
     can_share: bool = False
     is_even: bool = False
+    is_general: bool = False
+    has_rdma: bool = True
 
     def part_for(self, gpus: int) -> int:
         """Return how many of the devices a pod with so many whole GPUs gets for itself, or 0 if it gets none here."""
@@ -71,14 +85,28 @@ class _Stock(NamedTuple):
 
 def _variants(need: needs.Need, gpus: int, catalog: device_catalog.Catalog) -> Iterator[needs.Need]:
     """Yield a variant for each number of NICs that is the pod's part on some node, largest first, and then one that shares."""
-    stocks = list(_stocks(need, catalog))
+    stocks = _on_one_network(need, list(_stocks(need, catalog)))
     parts = {stock.machine.name: stock.part_for(gpus) for stock in stocks}
     for count in sorted(set(parts.values()) - {0}, reverse=True):
-        others = (node for node, part in parts.items() if part != count)
+        others = (node for node in catalog.nodes if parts.get(node) != count)
         yield replace(need, count=count, closed=tuple(sorted({*need.closed, *others})))
     if sharing := {stock.machine.name for stock in stocks if stock.can_share}:
         closed = tuple(sorted(set(catalog.nodes) - sharing))
         yield replace(need, request=claims.SHARED_NICS, kind=SHARED, count=0, closed=closed)
+
+
+def _on_one_network(need: needs.Need, stocks: Sequence[_Stock]) -> list[_Stock]:
+    """Keep the nodes with rails, or else those with RDMA, so that the ranks of a gang can reach each other.
+
+    Raise `RequestError` if NICs match, and none has RDMA.
+    """
+    with_rdma = [stock for stock in stocks if stock.nics and stock.has_rdma]
+    if not with_rdma and any(stock.nics for stock in stocks):
+        problem = (
+            "it stands for a resource of the RDMA plugin, and no NIC of its class has RDMA; add a node with such NICs"
+        )
+        raise needs.RequestError(need.where, problem, passing=True, unsuited=True)
+    return [stock for stock in with_rdma if not stock.is_general] or with_rdma
 
 
 def _stocks(need: needs.Need, catalog: device_catalog.Catalog) -> Iterator[_Stock]:
@@ -93,9 +121,11 @@ def _stocks(need: needs.Need, catalog: device_catalog.Catalog) -> Iterator[_Stoc
         nics = [nic for nic in first.nics if nic.device_name in names]
         ports = len({(nic.driver, nic.port or nic.device_name) for nic in nics})
         is_even = bool(shareable and first.gpus) and _is_even(_distances(catalog, first, range(len(first.gpus)), nics))
+        is_general = all(nic.network == devices.GENERAL_NETWORK for nic in nics)
+        has_rdma = any(nic.rdma or nic.driver for nic in nics)  # For another driver's NICs, the class decides.
         for own in machines:
             can_share = bool(shareable.difference(name for name, _ in own.taints))
-            yield _Stock(own.topology, len(nics), ports, can_share, is_even)
+            yield _Stock(own.topology, len(nics), ports, can_share, is_even, is_general, has_rdma)
 
 
 def _is_even(distances: Sequence[Distances]) -> bool:

@@ -22,6 +22,7 @@ from scheduler.inputs.claims import (
     nics_per_gpu,
     passthrough_requests,
     plugin_requests,
+    rail_alternatives,
     request_configs,
     selector_costs,
 )
@@ -240,12 +241,14 @@ def _device_requests(
     limits = claim_drivers.limits(left, classes, catalog)
     of_classes = [_of_resource(request, classes, catalog) for request in extended.of_classes]
     merged: list[requests.PodRequest] = []
-    every = list(itertools.product(choices(planned, classes, catalog), itertools.product(*of_classes)))
+    written = choices(planned, classes, catalog)
+    aligned = rail_alternatives.with_own_gpus(written, catalog)[: MAX_CHOICES - len(written)]
+    every = list(itertools.product((*aligned, *written), itertools.product(*of_classes)))
     possible = [(choice, more) for choice, more in every if gpu_layouts.are_possible((*choice, *more), catalog)]
     for choice, by_class in possible or every:
         try:
             wanted = [*claim_sizes.narrowed(choice, catalog), *by_class]
-            able = request_configs.requirements(wanted, catalog)
+            able = (*request_configs.requirements(wanted, catalog), *nics_per_gpu.requirements(wanted, catalog))
             tied = [need.of_other for need in wanted if need.of_other]
             both = claim_drivers.limits_with_tied(left, tied, classes, catalog) if tied else limits
             only_shares = {need.kind for need in wanted} == {nics_per_gpu.SHARED}

@@ -714,6 +714,7 @@ class ClusterCache:
             claim_class=functools.partial(self._claim_class, namespace)
             if self.managed(namespace)
             else pod_defaults.unclaimed,
+            applicable=functools.partial(claimed_resources.applicable_to_spec, self.live),
         )
 
     def keeps_resource(self, namespace: str, resource: str) -> bool:

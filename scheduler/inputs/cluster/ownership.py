@@ -295,8 +295,13 @@ def _configured_class_of_resource(
     """Return the DeviceClass that the webhook is configured to claim for a pod's extended resource, or None."""
     if not cache.managed(pod.namespace) or cache.keeps_resource(pod.namespace, resource):
         return None
+    configured = cache.options.claimed
+    if extended_claims.is_for_nics(resource, configured.get(resource, "")):
+        asked = frozenset(name for name, count in pod.extended if count)
+        facts = claimed_resources.PodFacts(asked, bool(pod.claims), pod.nodes, pod.node)
+        configured = claimed_resources.applicable(cache.live, facts, configured)
     device_class: device_classes.DeviceClass | None = cache.store["classes"].get(
-        ("", extended_claims.class_of(cache.options.claimed.get(resource, "")))
+        ("", extended_claims.class_of(configured.get(resource, "")))
     )
     return device_class
 

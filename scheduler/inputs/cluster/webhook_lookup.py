@@ -53,6 +53,11 @@ class WebhookLookup:
         cache = self.cache()
         return self.classes if cache is None else claimed_resources.listed(self.classes, node, cache.live)
 
+    def applicable_conversions(self, spec: JsonObject, classes: Mapping[str, str]) -> Mapping[str, str]:
+        """Return the conversions without those of NICs that the pod should get from a device plugin."""
+        cache = self.cache()
+        return claimed_resources.applicable_to_spec(cache.live if cache else None, spec, classes)
+
     def may_suspend(self) -> bool:
         """Return whether the scheduler may suspend Jobs. Until the cache has synced, assume the chart's default."""
         cache = self.cache()
@@ -89,7 +94,7 @@ class WebhookLookup:
         target = (
             self.classes.get(resource) or ("/" in resource and self.class_for_unconfigured_resource(resource)) or ""
         )
-        return bool(target) and not target.endswith(extended_claims.BESIDE_GPUS)
+        return bool(target) and not extended_claims.is_for_nics(resource, target)
 
     def limit_ranges(self, namespace: str) -> Sequence[JsonObject]:
         cache = self.cache()

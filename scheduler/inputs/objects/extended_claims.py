@@ -39,6 +39,14 @@ def class_of(target: str) -> str:
     return target.partition(":")[0]
 
 
+def is_for_nics(resource: str, target: str) -> bool:
+    """Return whether a conversion is for NICs, or for other devices that belong beside a pod's GPUs."""
+    is_named_so = any(map(plugin_resources.suggests_nics, (resource, class_of(target))))
+    return target.endswith((PER_GPU, BESIDE_GPUS)) or (
+        is_named_so and not plugin_resources.is_accelerator_resource(resource)
+    )
+
+
 def per_gpu_classes(targets: Iterable[str]) -> frozenset[str]:
     """Return the DeviceClasses of those conversions that mean the NICs of a pod's GPUs."""
     return frozenset(class_of(target) for target in targets if target.endswith(PER_GPU))
@@ -50,6 +58,12 @@ def template_name(count: int, device_class: str) -> str:
         return f"muster-1xgpu-{class_of(device_class)}"
     name, _, milli = device_class.removesuffix(BESIDE_GPUS).partition(":")
     return f"muster-{count}x{milli}m-{name}" if milli else f"muster-{count}-{name}"
+
+
+def is_per_gpu_template(name: str) -> bool:
+    """Return whether a template stands for the NICs of a pod's GPUs."""
+    match = names.CLAIM_TEMPLATE.fullmatch(name)
+    return match is not None and bool(match["per_gpu"])
 
 
 def template(name: str) -> dict[str, Any] | None:
@@ -203,22 +217,7 @@ def rewritten(
     """
     # `deepcopy` would preserve sharing from YAML aliases
     changed: Spec = msgspec.json.decode(msgspec.json.encode(spec))
-    return changed, tuple(_Rewriting(changed, _applicable(spec, classes), limited).run())
-
-
-def _applicable(spec: Spec, classes: Mapping[str, str]) -> dict[str, str]:
-    """Leave out the conversions of NICs that Muster would not choose together with the pod's GPUs."""
-    every = (
-        each.get("resources") or {} for field in ("containers", "initContainers") for each in spec.get(field) or ()
-    )
-    amounts = (each for own in every for part in ("limits", "requests") for each in (own.get(part) or {}).items())
-    asked = {resource for resource, amount in amounts if str(amount) != "0"}
-    is_on_plugin = any(plugin_resources.is_accelerator_resource(each) for each in asked.difference(classes))
-    has_claims = spec.get("resourceClaims") or any(
-        not classes[each].endswith(BESIDE_GPUS) for each in asked & classes.keys()
-    )
-    skipped = (PER_GPU, BESIDE_GPUS) if is_on_plugin else () if has_claims else (BESIDE_GPUS,)
-    return {resource: target for resource, target in classes.items() if not target.endswith(skipped)}
+    return changed, tuple(_Rewriting(changed, classes, limited).run())
 
 
 def _lent(idle: list[_Claim], count: int) -> list[_Claim]:

@@ -40,6 +40,8 @@ class PodDefaults:
         Whether the API server runs the ExtendedResourceToleration admission plugin.
     claim_class : callable
         Maps (resource, ``spec.nodeName``) to the DeviceClass of the claim that replaces the resource, or to "".
+    applicable : callable
+        Maps a pod spec and those conversions to the ones that the webhook applies to it.
     """
 
     requests: tuple[tuple[str, str], ...]
@@ -47,6 +49,7 @@ class PodDefaults:
     priorities: Mapping[str, JsonObject] = field(default_factory=dict)
     adds_tolerations: bool = False
     claim_class: Callable[[str, str], str] = unclaimed
+    applicable: Callable[[JsonObject, Mapping[str, str]], Mapping[str, str]] = lambda _, classes: classes
 
 
 def of(ranges: Iterable[JsonObject], runtimes: Mapping[str, JsonObject]) -> PodDefaults:
@@ -97,7 +100,8 @@ def _pod(spec: JsonObject, defaults: PodDefaults) -> JsonObject:
         spec = _tolerating(spec, [{"key": name, "operator": "Exists", "effect": "NoSchedule"} for name in vendors])
     spec = _with_runtime(spec, defaults.runtimes.get(spec.get("runtimeClassName") or ""))
     classes = {name: own for name in extended if (own := defaults.claim_class(name, spec.get("nodeName") or ""))}
-    return extended_claims.rewritten(dict(spec), classes, dict(defaults.requests))[0] if classes else spec
+    converted = defaults.applicable(spec, classes)
+    return extended_claims.rewritten(dict(spec), converted, dict(defaults.requests))[0] if converted else spec
 
 
 def _requests(container: JsonObject) -> JsonObject:

@@ -85,7 +85,7 @@ def fill_with_standalone_pods(server, cluster, functions=1):
 def test_pods_on_real_servers_get_the_nearest_free_rails_and_no_other_port(name, driver):
     server = SERVERS[name]
     needs_names = real_servers.INDISTINGUISHABLE if driver == MUSTER else real_servers.INDISTINGUISHABLE_WITHOUT_SPEEDS
-    machine = read(server, driver, "rail*" * (name in needs_names))
+    machine = read(server, driver, server.rails_annotation * (name in needs_names))
     fill_with_standalone_pods(server, Cluster(machine))
 
     cluster, most = Cluster(machine, machine), 2 * min(len(server.gpus), len(server.rails))
@@ -211,3 +211,11 @@ def test_a_faster_front_end_port_does_not_displace_a_rail_for_each_gpu():
     server = SERVERS["h800-interleaved"]
     machine = read(replace(server, ports=[replace(server.ports[0], gbps=400), *server.ports[1:]]), MUSTER)
     assert [nic.name for nic in machine.nics if nic.network == "host"] == ["front"]
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("driver", [MUSTER, DRANET])
+def test_an_annotation_that_matches_no_nic_changes_nothing(driver):
+    server = real_servers.SERVERS["h800-interleaved"]
+    assert read(server, driver, "rial*").nics == read(server, driver, "").nics
+    assert {nic.network for nic in read(server, driver, "none").nics} == {"general"}

@@ -28,6 +28,9 @@ class Cluster:
     def resources_to_convert_to_claims(self, node: str = "") -> Mapping[str, str]:
         return self.resources
 
+    def applicable_conversions(self, spec, classes: Mapping[str, str]) -> Mapping[str, str]:
+        return classes
+
     def requests_muster_only_devices(self, namespace: str, references) -> bool:
         return self.requests_muster_devices(namespace, references) is not False
 

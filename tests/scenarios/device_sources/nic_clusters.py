@@ -31,7 +31,9 @@ NICS = "nics"
 def slices_of(server, driver, node):
     """Return a server's slices. The driver that Muster does not know is given only the rails."""
     if driver == MUSTER:
-        return server.muster_slices(node, "rail*" if server in map(SERVERS.get, INDISTINGUISHABLE) else "")
+        return server.muster_slices(
+            node, server.rails_annotation if server in map(SERVERS.get, INDISTINGUISHABLE) else ""
+        )
     if driver == UNKNOWN:
         nics = [vendor_slices.device(f"nic-{nic.index}", {ROOT: nic.pcie_root}) for nic in server.topology().nics]
         nics = [entry for entry, port in zip(nics, server.ports, strict=True) if port.is_rail]
@@ -182,4 +184,4 @@ def run(folder, monkeypatch, driver, scene, **settings):
         await scene(NicCluster(cluster, gpu_class))
 
     conversions = f"nvidia.com/gpu={gpu_class},vpc.amazonaws.com/efa={NICS},rdma/ib={NICS}:per-gpu"
-    scenarios.run(folder, monkeypatch, play, "", extended_resources=conversions, **settings)
+    scenarios.run(folder, monkeypatch, play, "", **{"extended_resources": conversions} | settings)

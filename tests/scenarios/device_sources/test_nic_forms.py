@@ -10,13 +10,17 @@ import yaml
 
 from scheduler.common.apiserver import errors
 from scheduler.core.model import names
+from scheduler.core.model.machine_models import gpu_models
+from scheduler.core.model.resource_slices import node_slices
+from scheduler.inputs.cluster import ownership
+from scheduler.inputs.objects import pod_defaults, pods
 from tests.deploy.installation_on_nodes import manuals
-from tests.scenarios.device_sources import nic_clusters
+from tests.scenarios.device_sources import nic_clusters, test_rails
 from tests.scenarios.device_sources.nic_clusters import DRIVERS, MUSTER, NICS, UNKNOWN, count_pairs, slices_of
 from tests.support import scenarios
 from tests.support.fleets import exactly
 from tests.support.mock_clusters import CLAIMS
-from tests.support.real_servers import INDISTINGUISHABLE_WITHOUT_SPEEDS, SERVERS, SRIOV
+from tests.support.real_servers import INDISTINGUISHABLE_WITHOUT_SPEEDS, SERVERS, SRIOV, Port, Server, Slot
 from tests.testbed.fleet.vendor_slices import DRANET
 
 pytestmark = pytest.mark.slow
@@ -334,3 +338,120 @@ def test_a_pod_that_stays_on_the_device_plugin_keeps_the_shared_plugin_too(play)
             assert "resourceClaims" not in home.admitted({"metadata": {"name": "p"}, **limits(gpus)})["spec"]
 
     play(MUSTER, scene)
+
+
+@pytest.mark.regression
+def test_a_pod_of_the_shared_plugin_waits_rather_than_start_without_rails(play):
+    async def scene(home):
+        machine = SERVERS["rtx4090-8"].published("plain")
+        ethernet = replace(machine.nics[0], rdma=False, network="general")
+        await home.add_node("plain", node_slices.encode_node_as_slices(replace(machine, nics=(ethernet,))))
+        await home.submit("early", limits(1))
+        assert not scenarios.running(home.cluster)
+        await home.clear()
+        await home.add_node("front-end", HGX.muster_slices("front-end", "none"))
+        await home.add_node("rails", slices_of(HGX, MUSTER, "rails"))
+        await home.submit("gang", limits(8), 2)
+        message = scenarios.message(home.cluster, "gang-gang")
+        assert not scenarios.running(home.cluster) and "no RDMA NIC" in message
+        await home.clear()
+        await home.submit("full", limits(8))
+        await home.submit("late", limits(1))
+        assert scenarios.running(home.cluster) == {"full"}
+
+    play(MUSTER, scene)
+
+
+@pytest.mark.regression
+def test_the_nics_of_a_pod_are_converted_only_if_it_will_run_on_a_node_with_the_driver(play):
+    efa, on = "vpc.amazonaws.com/efa", lambda node: {"nodeSelector": {"kubernetes.io/hostname": node}}
+
+    async def scene(home):
+        def is_converted(amounts, **more):
+            container = {"name": "main", "resources": {"limits": amounts, "requests": amounts}}
+            pod = {"metadata": {"name": "p", "namespace": "default"}, "spec": {"containers": [container], **more}}
+            admitted, cache = home.admitted(pod), home.cluster.home.scheduler.cache()
+            predicted = pod_defaults.applied(pod, cache.pod_defaults("default"))
+            assert predicted["spec"].get("resourceClaims") == admitted["spec"].get("resourceClaims")
+            assert not ownership.is_stuck_without_claim_conversion(pods.read(admitted), cache)
+            return "resourceClaims" in admitted["spec"]
+
+        await home.add_node("gpu", slices_of(HGX, MUSTER, "gpu"))
+        others = {"aws.amazon.com/neuron": "16", efa: "8"}, {"example.com/npu": "8", "rdma/ib": "1"}
+        assert not any(map(is_converted, others)), "their nodes are scaled to zero"
+        assert is_converted({efa: "1"}) and not is_converted({efa: "1"}, **on("cpu"))
+        await home.add_node("cpu", [])
+        offered = others[0] | others[1]
+        home.cluster.patch("nodes", "cpu", {"status": {"allocatable": offered, "capacity": offered}}, "status")
+        await asyncio.sleep(5)
+        assert not any(map(is_converted, (*others, {efa: "1"}, {"rdma/ib": "1"})))
+        assert is_converted({"rdma/ib": "1"}, **on("gpu")) and is_converted({"rdma/ib": "1"}, nodeName="gpu")
+        home.cluster.patch("nodes", "cpu", {"spec": {"taints": [{"key": "pool", "effect": "NoSchedule"}]}})
+        await asyncio.sleep(5)
+        assert is_converted({efa: "1"}) and not is_converted({efa: "1"}, tolerations=[{"operator": "Exists"}])
+
+    play(MUSTER, scene)
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_claim_that_lists_the_card_of_each_gpu_gets_that_of_its_own(play, size):
+    slots = [Slot(i, i // 2, f"s{i}") for i in range(4)]
+    ports = [Port(f"gpu{i}rdma{j}", 400, slot) for i, slot in enumerate(slots) for j in range(2)]
+    tray = Server(gpu_models.GB200_186, slots, ports, islands=[range(4)])
+    cards = [
+        {
+            "name": f"card-{i}",
+            **exactly("", NICS, 2, f"device.attributes['dra.net'].ifName.startsWith('gpu{i}')")["exactly"],
+        }
+        for i in range(4)
+    ]
+    gpu = {"containers": [{"name": "main", "resources": {"limits": {"nvidia.com/gpu": "1"}}}]}
+    form = {
+        "templates": {"card": [{"name": "nic", "firstAvailable": cards}]},
+        "spec": gpu | {"resourceClaims": [{"name": "nic", "resourceClaimTemplateName": "card"}]},
+    }
+
+    async def scene(home):
+        await home.add_node("n", slices_of(tray, DRANET, "n"))
+        await home.submit("other", {"spec": gpu})
+        for number in range(3 // size):
+            await home.submit(f"p{number}", form, size)
+            for rank in range(size):
+                [([own], nics)] = home.by_container(f"p{number}-{rank}")
+                assert [nic.root for nic in nics] == [own.root] * 2
+
+    play(DRANET, scene)
+
+
+def test_the_description_of_a_placement_mentions_shared_nics(play):
+    async def scene(home):
+        await home.add_node("n", slices_of(PAIRS, MUSTER, "n"))
+        await home.add_node("m", slices_of(HGX, MUSTER, "m"))
+        for name, gpus, node, words in (
+            ("none", 0, "n", "node n, shared NICs"),
+            ("shared", 1, "n", "1 device and shared NICs; gpu-"),
+            ("own", 1, "m", "2 devices; gpu-"),
+        ):
+            await home.submit(name, limits(gpus, nodeSelector={"kubernetes.io/hostname": node}))
+            events = [each["message"] for each in home.cluster.of("events") if name in each["involvedObject"]["name"]]
+            assert words in events[-1] and ("are shared with other pods" in events[-1]) == (name == "shared")
+
+    play(MUSTER, scene)
+
+
+def test_a_pod_gets_its_rails_and_its_storage_port_from_two_pools_of_the_shared_plugin(play):
+    async def scene(home):
+        for name in ("nic.muster.dev", "host-nic.muster.dev"):
+            home.cluster.delete(nic_clusters.CLASSES, name)
+            home.cluster.create(nic_clusters.CLASSES, test_rails.CHART[name])
+        await home.add_node("n", slices_of(HGX, MUSTER, "n"))
+        form = limits(2)
+        form["spec"]["containers"][0]["resources"]["limits"]["rdma/storage"] = "1"
+        for name in ("first", "second"):
+            await home.submit(name, form)
+            [(gpus, nics)] = home.by_container(f"{name}-0")
+            assert count_pairs(gpus, nics) == 2 and [HGX.port_of(nic.name).is_rail for nic in nics].count(False) == 1
+
+    pools = "rdma/ib=nic.muster.dev:per-gpu,rdma/storage=host-nic.muster.dev:per-gpu"
+    play(MUSTER, scene, extended_resources=f"nvidia.com/gpu={MUSTER},{pools}")

@@ -9,7 +9,7 @@ from scheduler.core.placement.links import link_access
 from scheduler.core.snapshot import snapshots, topologies
 from scheduler.inputs.claims import claim_drivers, needs, pod_requests
 from scheduler.inputs.cluster import caches
-from scheduler.inputs.objects import device_classes, pods
+from scheduler.inputs.objects import device_classes, extended_claims, pods
 from scheduler.inputs.workloads import observed_gangs
 
 NETWORK_ANNOTATIONS = ("k8s.v1.cni.cncf.io/networks", "networking.gke.io/interfaces")
@@ -63,9 +63,10 @@ def _of_pod(cache: caches.ClusterCache, pod: pods.Pod, has_peers: bool) -> link_
     others = [name for name, count in pod.extended if count and not plugin_resources.is_accelerator_resource(name)]
     resource = next((name for name in others if name not in pod.claimed and plugin_resources.suggests_nics(name)), "")
     may_have_nics = bool(others) or pod.is_privileged or not pod.annotations.keys().isdisjoint(NETWORK_ANNOTATIONS)
-    has_channel, specs = pod.names_imex_channel, {}
+    has_channel, can_share_nics, specs = pod.names_imex_channel, False, {}
+    needs_specs = has_peers or any(extended_claims.is_per_gpu_template(ref.template) for ref in pod.claims)
     with contextlib.suppress(needs.RequestError):  # A claim has been deleted since.
-        specs = pod_requests.asked(pod, cache.store["claims"], cache.store["templates"]) if has_peers else {}
+        specs = pod_requests.asked(pod, cache.store["claims"], cache.store["templates"]) if needs_specs else {}
     for request in (
         each for spec in specs.values() for whole in spec.requests for each in whole.alternatives or [whole]
     ):
@@ -73,8 +74,10 @@ def _of_pod(cache: caches.ClusterCache, pod: pods.Pod, has_peers: bool) -> link_
         classes = {request.device_class: device_class} if device_class else {}
         if any(claims.COMPUTE_DOMAIN_DRIVER in text for text in device_classes.selectors_of(request, classes)):
             has_channel = True
+        elif request.name == claims.NICS_PER_GPU and claim_drivers.planned(request, classes, cache.live.catalog()):
+            may_have_nics = can_share_nics = True
         elif plugin_resources.suggests_nics(request.device_class):
             may_have_nics = True
         elif "cpu" not in request.device_class:
             may_have_nics |= not claim_drivers.planned(request, classes, cache.live.catalog())
-    return link_access.PodAccess(resource, may_have_nics, has_channel)
+    return link_access.PodAccess(resource, may_have_nics, has_channel, can_share_nics)

@@ -55,6 +55,15 @@ def with_network_driver_nics(
     return replace(machine, gpus=_with_numa_nodes_from_nics(machine.gpus, nics), nics=tuple(nics))
 
 
+def names_of_ports(published: Iterable[fields.PublishedDevice]) -> set[str] | None:
+    """Return the names and addresses of a node's ports, or None if a driver omits a name, as it may while a pod has it."""
+    physical = [d for d in published if whole_reader.has_pci_location(d)]
+    if not all(_names([d]) for d in physical):
+        return None
+    ports = (d.string_attribute(vendors.NICS[d.driver].port_address) for d in physical)
+    return {*_names(physical), *map(_address, physical), *ports}
+
+
 def _build_nic(index: int, d: fields.PublishedDevice, network: str, port: str) -> devices.Nic:
     place = whole_reader.parse_pcie_and_numa_location(d)
     return devices.Nic(
@@ -121,9 +130,11 @@ def _describe_ports(
         for index, functions in enumerate(functions_by_port.values())
         if not names[index] and all(d.name in in_use for d in functions)
     }
-    if patterns:
-        named = {port.index for port in ports if nic_networks.is_named(patterns, {port.name, *names[port.index]})}
-        return nic_networks.assign_networks(gpus, ports, named | hidden)
+    named = nic_networks.find_named(patterns, {port.index: {port.name, *names[port.index]} for port in ports})
+    if patterns and hidden and tuple(patterns) != nic_networks.NO_RAILS:
+        named = hidden.union(named or ())
+    if named is not None:
+        return nic_networks.assign_networks(gpus, ports, named)
     if any(port.rdma for port in ports):
         ports = [replace(p, rdma=True, link_down=True) if p.index in hidden else p for p in ports]
     return nic_networks.assign_networks(gpus, ports)

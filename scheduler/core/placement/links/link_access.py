@@ -24,11 +24,14 @@ class PodAccess:
     may_have_nics : bool
         Whether it may get NICs in yet another way.
     has_channel : bool
+    can_share_nics : bool
+        Whether it shares the NICs nearest to its GPUs if its grant has none.
     """
 
     nic_resource: str = ""
     may_have_nics: bool = False
     has_channel: bool = False
+    can_share_nics: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,12 +48,15 @@ class Access:
         The predicted bandwidth needs RDMA, and a pod has no NIC.
     lacks_channel : bool
         Pods share a multi-node NVLink domain, and one of them has no IMEX channel.
+    shares_nics : bool
+        A pod has NICs that other pods may use too, and that its grant omits.
     """
 
     nic_resource: str = ""
     assumes_nics: bool = False
     lacks_nics: bool = False
     lacks_channel: bool = False
+    shares_nics: bool = False
 
     def bandwidth_mb_s(self, placement: placements.Placement | None) -> int:
         """Return the predicted bandwidth, or 0 if it needs a link that the pods cannot use."""
@@ -83,6 +89,7 @@ def find_limits(fleet: topologies.Topology, pods: Sequence[tuple[snapshots.Grant
         assumes_nics=bool(on_rdma) and all(on_rdma),
         lacks_nics=not all(on_rdma),
         lacks_channel=lacks_channel,
+        shares_nics=any(pod.can_share_nics for _, pod in without_nics),
     )
 
 
