@@ -252,6 +252,28 @@ def test_the_last_replica_of_a_stage_has_the_highest_priority_of_its_unit():
     assert cluster.of("chat").keys() == {"chat-prefill-0", "chat-decode-0"}
 
 
+@pytest.mark.regression
+def test_a_replica_of_several_pods_stays_in_one_rack_if_the_unit_needs_two():
+    cluster = Cluster()
+    cluster.submit(*(replica(f"chat-{stage}-0", 4, pods=2) for stage in STAGES))
+    assert [len({node[:2] for node in nodes}) for nodes in cluster.of("chat").values()] == [1, 1]
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("victim", ["0", "workers"])
+def test_a_replica_that_has_lost_its_leader_or_its_workers_does_not_keep_its_unit_alive(victim):
+    cluster = Cluster(r0n0=4, r0n1=4, r0n2=4, r1n0=4)
+    for leader in (replica(f"chat-{stage}-0", 4) for stage in STAGES):
+        cluster.submit(replace(leader, roles=(replace(leader.roles[0], followers=gangs.Followers("cluster", 1)),)))
+    cluster.submit(*(replica(f"chat-{stage}-workers", 4, parents=(f"chat-{stage}-0",)) for stage in STAGES))
+    assert len(cluster.of("chat")) == 4
+    elsewhere = set(NAMES) - set(cluster.nodes[f"chat-prefill-{victim}"])
+    cluster.submit(gangs.with_excluded_domains(small_core.gang("urgent", 1, 4, priority=10), elsewhere))
+    assert not cluster.of("chat")
+    cluster.end("urgent")
+    assert len(cluster.of("chat")) == 4
+
+
 STEPS = strategies.lists(
     strategies.one_of(
         strategies.tuples(strategies.just("replica"), strategies.integers(0, 2), strategies.sampled_from(STAGES)),

@@ -55,6 +55,8 @@ def _regroup_unit(state: machine_state.MachineState, unit: serving_units.UnitKey
         active, hold = [state.queue.waiting[joint.gang.name]], queues.UnitHold(missing, joint.gang.name)
 
     held = {entry.gang.name for entry in waiting} - {entry.gang.name for entry in active}
+    leaders = held | ({joint.gang.name} if joint else set())
+    held |= {name for name in state.queue.units[unit] if leaders.intersection(state.queue.waiting[name].gang.parents)}
     for name in list(state.queue.units[unit]):
         own = joint if joint and joint.gang.name == name else None
         _requeue_if_changed(state, state.queue.waiting[name], own, hold if name in held else None)

@@ -42,6 +42,8 @@ def prefer_domain_of_unit(
     unit = serving_units.unit_of(demand.gang)
     if unit is None or replicas.is_follower_of_placed_leader(state, demand.gang):
         return choice
+    if demand.entry and demand.entry.joint:
+        choice = _keep_each_replica_compact(search, demand.entry.joint, choice)
     domain, choice = _move_to_running_replicas(state, unit, demand.gang.name, choice)
     closed = choice.request.roles[0].request.nodes.closed
     further = _list_further_replicas(state, unit, demand, closed)
@@ -74,6 +76,26 @@ def prefer_domain_of_unit(
     if is_slower and not (choice.request.replica and choice.request.replica.level):
         return choice
     return kept._replace(placement=replace(own, wish="its unit's other replicas fit there too"))
+
+
+def _keep_each_replica_compact(
+    search: searches.PlacementSearch, joint: serving_units.JointGang, choice: UnitChoice
+) -> UnitChoice:
+    """Confine each replica of several pods to the finest level at which all still fit. Only its own pods run collectives."""
+    first = 0
+    for replica in joint.with_followers:
+        own = choice.request.roles[first : (first := first + len(replica.roles))]
+        if replica.size == 1 or not replica.communicates or any(role.constraint.required for role in own):
+            continue
+        for level in reversed(search.topology_tree.levels[1:]):
+            shared = gangs.TopologyConstraint(level, together=own[0].name)
+            roles = (replace(role, constraint=shared) if role in own else role for role in choice.request.roles)
+            request = replace(choice.request, roles=tuple(roles))
+            fits = engine.minimum_size_fits(search.snapshot, request, search.score, search.tiers)
+            if fits and isinstance(found := choice.place(request), placements.Placement):
+                choice = UnitChoice(request, found, choice.place)
+                break
+    return choice
 
 
 def _move_to_running_replicas(

@@ -20,7 +20,9 @@ def stages_with_devices(state: StateView) -> dict[serving_units.UnitKey, set[str
     """Return, for each unit with waiting gangs, the stages of which a replica is placed and not terminating."""
     stages = {
         unit: {
-            serving_units.stage_of(each.gang) for each in state.placed_gangs.of_unit(unit) if not each.is_terminating
+            serving_units.stage_of(each.gang)
+            for each in state.placed_gangs.of_unit(unit)
+            if not (each.is_terminating or any(map(state.is_tracking_gang, each.gang.parents)))
         }
         for unit in state.queue.units
     }

@@ -47,13 +47,14 @@ def _find_further_victims(
     own = rights.PreemptionRights(proposal.request, context)
 
     def as_victims(replicas: Sequence[gangs.Gang]) -> Iterator[list[CandidateVictim]]:
-        for parts in map(with_followers, replicas):
+        for parts in ([gang for gang in with_followers(each) if gang.name not in evicted] for each in replicas):
             found = (own.find_right_to_preempt(state.placed_gangs[gang.name]) for gang in parts)
             victims = [context.build_candidate(gang) for gang in parts]
             if all(right and not right.keeps for right in found) and not any(each.violated_budgets for each in victims):
                 yield victims
 
-    further: list[CandidateVictim] = []
+    # A leader and its followers end together, and must not count as a replica until then.
+    further = [victim for rest in as_victims([each for each in replicas if each not in intact]) for victim in rest]
     for spare in ([], *as_victims([each for each in reversed(intact) if each not in kept.values()])):
         further += spare
         if _can_restart(state, proposal, further, [*lost.values()]):
