@@ -22,7 +22,7 @@ from types import FrameType
 
 from tests.live import sites
 from tests.testbed import build, clusters, versions
-from tests.testbed.controllers import jobset
+from tests.testbed.controllers import jobset, lws
 from tests.testbed.machine import process
 from tools.playground import installation, machines, workloads
 
@@ -47,8 +47,10 @@ In another terminal:
 docs/quickstart.md explains what you see. Ctrl-C removes the playground."""
 
 COMPILING = """
-JobSet's controller is being compiled, which takes several minutes and happens only once. You can already use Jobs,
-Deployments and pods."""
+The controller of {kinds} is being compiled, which takes several minutes and happens only once.
+You can already use Jobs, Deployments and pods."""
+
+STARTERS = {"jobset": jobset.start, "lws": lws.start}
 
 PROGRESS_S = 60
 """Progress of that compilation is shown rarely, so that the commands above it stay on the screen."""
@@ -91,10 +93,11 @@ def _play() -> None:
         workloads.submit(home)
         places = {"console": console, "root": shlex.quote(str(sites.ROOT)), "folder": folder.relative_to(sites.ROOT)}
         say(READY.format(seconds=time.monotonic() - began, nodes=len(machines.MEMBERS), **places))
-        if "jobset" not in home.parts.parts:
-            _add_jobset(home)
-        if "jobset" in home.parts.parts:
-            say("JobSets are ready.")
+        for name, kinds in installation.CONTROLLERS.items():
+            if name not in home.parts.parts:
+                _add_controller(home, name, kinds)
+            if name in home.parts.parts:
+                say(f"{kinds} are ready.")
         while time.monotonic() < began + LIFETIME_S:
             _pause(home)
         raise process.Failed("its credentials expire after a day; start it again")
@@ -171,15 +174,15 @@ def _write_environment(site: sites.Site, observer: str) -> dict[str, str]:
     return variables
 
 
-def _add_jobset(home: clusters.Cluster) -> None:
-    """Compile JobSet's controller, which conda-forge does not have, and start it."""
-    say(COMPILING)
+def _add_controller(home: clusters.Cluster, name: str, kinds: str) -> None:
+    """Compile a controller, and start it."""
+    say(COMPILING.format(kinds=kinds))
     compiled: futures.Future[Path] = futures.Future()
     progress = [""]
 
     def compile_controller() -> None:
         try:
-            compiled.set_result(build.binary("jobset", progress.append))
+            compiled.set_result(build.binary(name, progress.append))
         except Exception as error:
             compiled.set_exception(error)
 
@@ -189,9 +192,9 @@ def _add_jobset(home: clusters.Cluster) -> None:
         if second % PROGRESS_S == 0:
             _say_indented(progress[-1])
     if error := compiled.exception():
-        say(f"The playground continues without JobSets, because {error}")
+        say(f"The playground continues without {kinds}, because {error}")
     else:
-        jobset.start(home)
+        STARTERS[name](home)
 
 
 def _pause(home: clusters.Cluster) -> None:

@@ -28,6 +28,9 @@ GATES = ("DRAPartitionableDevices",)
 EXTENDED_RESOURCES = "nvidia.com/gpu=gpu.muster.dev,rdma/ib=nic.muster.dev:per-gpu"
 """Lets manifests that were written for NVIDIA's device plugin and the shared RDMA plugin run unchanged."""
 
+CONTROLLERS = {"jobset": "JobSets", "lws": "LeaderWorkerSets and DisaggregatedSets"}
+"""The controllers of other projects, which conda-forge does not have, with the kinds that each serves."""
+
 NODES_S = 120
 
 DRIVER = sites.ROOT / "deploy/driver"
@@ -61,7 +64,7 @@ def start(home: clusters.Cluster) -> sites.Site:
     argv = [sys.executable, "-m", "tools.playground.nodes", str(home.folder), str(ports.one())]
     nodes = home.parts.start("nodes", argv, cwd=sites.ROOT)
     site = _Site(home, presets.Fleet("none", ()), *ports.free(2))
-    controllers = ("jobset",) if build.is_cached("jobset") else ()
+    controllers = tuple(filter(build.is_cached, CONTROLLERS))
     site.start(controllers, *flags(home.folder / "volume"), f"--extended-resources={EXTENDED_RESOURCES}")
     _apply(home, DRIVER / "classes.yaml", DRIVER / "nvidia-classes.yaml")
     home.parts.wait(nodes, lambda: _are_nodes_ready(home), NODES_S)

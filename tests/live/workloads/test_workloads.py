@@ -4,6 +4,7 @@ import pytest
 
 from scheduler.core.model import levels, names
 from tests.live import racks, teams, work
+from tests.live.workloads import serving_sets
 from tests.live.workloads.rack_checks import lands_in_one_rack
 
 GROUP = "leaderworkerset.sigs.k8s.io/group-index"
@@ -21,6 +22,17 @@ async def test_a_jobset_lands_in_one_rack(team: teams.Team) -> None:
     await team.event_note("JobSet/train", "GangPlanned")
     events = team.kubectl("events")
     assert "GangPlanned" in events and "4 pods on 4 nodes in rack" in events and "JobSet/train" in events
+
+
+@pytest.mark.proof
+async def test_a_disaggregated_set_lands_in_the_rack_that_holds_its_slice(team: teams.Team) -> None:
+    scene = serving_sets.Scene(serving_sets.Role(2, 8), serving_sets.Role(1, 8), serving_sets.SLICE_IN_RACK)
+    async with racks.cordoned(team, "e2e-b00-r00", 2):
+        await team.apply(serving_sets.disaggregated_set(team, scene, "Hash"))
+        try:
+            assert await team.racks(await serving_sets.ready(team, scene.pods)) == {"e2e-b00-r01"}
+        finally:
+            await team.delete(f"{serving_sets.SET}v1", "disaggregatedsets", "chat")
 
 
 @pytest.mark.proof

@@ -1,4 +1,4 @@
-"""The quickstart and the devices guide as they are printed, on the playground of a user without privileges.
+"""The quickstart and the guides to devices and serving as they are printed, on the playground of a user without privileges.
 
 The tests of one playground follow each other as a reader does, so each finds what the earlier ones have left.
 """
@@ -24,8 +24,10 @@ from tests.patience import patient
 from tests.testbed import build, fixtures, versions
 from tests.testbed.machine import process
 from tools.playground import __main__ as playground
+from tools.playground import installation
 
 QUICKSTART, GUIDE = "docs/quickstart.md", "docs/guides/devices.md"
+SERVING, DISAGGREGATED = "docs/guides/inference.md", "Run a model with prefill and decode"
 SOURCE = f". {playground.FOLDER}/env"
 
 AS_USER = ("unshare", "--map-user=1000", "--map-group=1000") if os.getuid() == 0 else ()
@@ -82,7 +84,8 @@ def started(log: Path, version: str = "") -> Iterator[Terminal]:
     """Run the page's first command in a process group of its own, as a terminal does, until it is ready."""
     fixtures.require(real_nodes=False)
     build.control(version or versions.FLOOR, old_etcd=True)
-    build.binary("jobset")
+    for name in installation.CONTROLLERS:
+        build.binary(name)
     [command] = manuals.commands(QUICKSTART, "Start the playground")
     argv, environment = [*AS_USER, *command.split()], os.environ | {"MUSTER_KUBERNETES": version}
     with (
@@ -190,6 +193,17 @@ def test_the_driver_keeps_only_the_claims_of_running_pods(terminal: Terminal) ->
         return prepared ^ {item["metadata"]["uid"] for item in claims if item["status"].get("reservedFor")}
 
     assert any(not difference() for _ in process.until(20, 1.0)), difference()
+
+
+@live
+def test_the_serving_guide_runs_a_disaggregated_set_in_one_rack(terminal: Terminal) -> None:
+    terminal.output("kubectl delete job/sweep --cascade=foreground --ignore-not-found")  # it uses the last free rack
+    terminal.follow(SERVING, DISAGGREGATED)
+    racks = {
+        node["metadata"]["name"]: node["metadata"]["labels"]["muster.dev/rack"] for node in terminal.items("nodes")
+    }
+    replicas = terminal.items("pods -n ml -l disaggregatedset.x-k8s.io/name")
+    assert len(replicas) == 3 and len({racks[pod["spec"]["nodeName"]] for pod in replicas}) == 1
 
 
 @live
