@@ -49,7 +49,8 @@ def body(
     chosen = {row.request for row in rows}
     asked = {name: exact for name, exact in _requests(item) if name in chosen}
     config = [*_of_classes(asked, device_class), *_of_claim(item, chosen)]
-    config += [claims.SHARES_NICS] * any(row.is_shared_nic for row in claim.rows)
+    if shared := [row.device for row in claim.rows if row.is_shared_nic]:
+        config.append(dict(claims.shared_nics_config(shared)))
     devices: JsonDict = {"results": [{**_result(row, asked.get(row.request, {})), **conditions(row)} for row in rows]}
     if config:
         devices["config"] = config

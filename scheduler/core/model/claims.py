@@ -30,6 +30,9 @@ REFUSED, INVALID_CONFIG = "Refused", "InvalidConfig"
 MAX_RESULTS = 32
 """The maximum number of devices in one claim (AllocationResultsMaxSize of resource.k8s.io/v1)."""
 
+NIC_CLASS, HOST_NIC_CLASS = "nic.muster.dev", "host-nic.muster.dev"
+"""The DeviceClasses of the rails of Muster's driver, and of its front-end and storage ports."""
+
 NICS_PER_GPU = "muster-nics"
 """The name of the request for the NICs of a pod's GPUs, in the claim that replaces a resource such as ``rdma/ib``."""
 

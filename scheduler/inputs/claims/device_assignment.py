@@ -155,7 +155,12 @@ def assign(
                 if not rule.matches_value(own.topology.name):
                     raise needs.RequestError(f"node {own.topology.name}", rule.passing, passing=True)
             owners = device_division.choose_owners(catalog, own.topology, granted.grant, wanted, granted.containers)
-            return _rows(node, wanted, _dealt(node, granted, wanted, gpu_layouts.of(planned, wanted, catalog), owners))
+            rows = _rows(node, wanted, _dealt(node, granted, wanted, gpu_layouts.of(planned, wanted, catalog), owners))
+            for need in (
+                need for need in wanted if need.kind == "nic" and nics_per_gpu.is_converted(need, planned, catalog)
+            ):
+                rows[need.claim] += _nearer_nics(node, granted, need, [row.device for row in rows[need.claim]])
+            return rows
         except needs.RequestError as error:
             problem = problem or error
     raise problem or needs.RequestError(f"node {own.topology.name}", "no request is left to serve", passing=True)
@@ -283,11 +288,21 @@ def _dealt(
 
 def _shared_nics(node: _Node, granted: Granted, need: needs.Need) -> list[str]:
     """Return the NICs that a pod shares with others, or raise `RequestError` if its node has none to share."""
-    matching = node.catalog.match(need.wanted).devices[node.catalog.row_of(node.own)]
-    usable = matching.difference(node.device_set.attached, granted.taken)
-    if not usable:
+    if not (usable := _shareable_nics(node, granted, need)):
         raise needs.RequestError(need.where, f"node {node.own.topology.name} has no usable NIC", passing=True)
     return nics_per_gpu.choose_shared(node.catalog, node.own.topology, granted.grant, usable)
+
+
+def _nearer_nics(node: _Node, granted: Granted, need: needs.Need, own: Sequence[str]) -> tuple[claims.Allocation, ...]:
+    """Return the results for the NICs that a pod shares because its `own` ones are distant."""
+    usable, shared = _shareable_nics(node, granted, need), replace(need, request=claims.SHARED_NICS)
+    names = nics_per_gpu.choose_nearer(node.catalog, node.own.topology, granted.grant.gpus, own, usable)
+    return tuple(_row(shared, node.device_set, node.own, name, []) for name in names)
+
+
+def _shareable_nics(node: _Node, granted: Granted, need: needs.Need) -> frozenset[str]:
+    matching = node.catalog.match(need.wanted).devices[node.catalog.row_of(node.own)]
+    return matching.difference(node.device_set.attached, granted.taken)
 
 
 def _match_by_rules(

@@ -1,5 +1,6 @@
 """Translates one device request of a claim into a `Need`: a count of GPUs, MIG partitions, NICs or other devices."""
 
+import contextlib
 import itertools
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -7,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from fractions import Fraction
 
 from scheduler.core.model import devices, node_constraints, quantities
-from scheduler.core.model.claims import DRIVER, MAX_RESULTS, MILLI, Partition
+from scheduler.core.model.claims import DRIVER, HOST_NIC_CLASS, MAX_RESULTS, MILLI, NIC_CLASS, Partition
 from scheduler.inputs.claims import device_catalog, share_sizes
 from scheduler.inputs.objects import claims, device_classes, sharing_configs
 
@@ -340,6 +341,8 @@ def _of_filter(
     where, match = place(name, request.name), catalog.match(wanted)
     if wanted not in catalog.meanings:
         _check_capacity(where, request, wanted, catalog)
+        if not match.most:
+            _check_host_nics(where, request, catalog)
         catalog.meanings[wanted] = _meaning(where, match, catalog)
     kind, sorts, profile, closed = catalog.meanings[wanted]
     if milli and (kind != "gpu" or match.are_cards):
@@ -371,6 +374,30 @@ def _of_filter(
     if 0 < milli < devices.WHOLE_GPU_MILLI:
         return tuple(share for each in counted for share in _shares_by_size(each, milli, catalog))
     return tuple(counted)
+
+
+def _check_host_nics(where: str, request: claims.Request, catalog: device_catalog.Catalog) -> None:
+    """Raise `RequestError` with the right class if a request for rails selects only front-end or storage ports."""
+    if request.device_class != NIC_CLASS or not request.selectors:
+        return
+    with contextlib.suppress(device_catalog.SelectorError):
+        if catalog.match(device_catalog.DeviceFilter(request.selectors)).has_host_nics:
+            problem = f"{UNSUITED}: the selectors match front-end or storage ports; request the class {HOST_NIC_CLASS}"
+            raise RequestError(where, problem, passing=True, unsuited=True)
+
+
+def within_rails(wanted: Sequence[Need], catalog: device_catalog.Catalog) -> tuple[Need, ...]:
+    """Let the smallest of a pod's requests for the same NICs have other ports too, if no node has rails for all of them."""
+    widened, taken = dict[Need, Need](), Counter[tuple[frozenset[str], ...]]()
+    for need in sorted((need for need in wanted if need.wanted.rails), key=lambda need: -need.count):
+        rails = catalog.match(need.wanted)
+        if taken[rails.devices] + need.count <= rails.most:
+            taken[rails.devices] += need.count
+            continue
+        every = replace(need.wanted, rails=0)
+        *_, closed = _meaning(need.where, catalog.match(every), catalog)
+        widened[need] = replace(need, wanted=every, closed=closed, is_for_host_nics=True)
+    return tuple(widened.get(need, need) for need in wanted)
 
 
 def _by_product(

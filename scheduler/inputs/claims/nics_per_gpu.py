@@ -27,19 +27,20 @@ def is_requested(spec: Spec) -> bool:
     return any(each.name == claims.NICS_PER_GPU for each in spec.requests)
 
 
+def is_converted(need: needs.Need, specs: Mapping[str, Spec], catalog: device_catalog.Catalog) -> bool:
+    """Return whether a claim has the generated form, and an administrator has listed its class. Others mean what they say."""
+    if need.request != claims.NICS_PER_GPU or need.kind not in ("nic", "other"):
+        return False
+    return any(specs[need.claim] == Spec((Request(need.request, name),)) for name in catalog.per_gpu_classes)
+
+
 def sized(
     wanted: tuple[needs.Need, ...], specs: Mapping[str, Spec], catalog: device_catalog.Catalog
 ) -> Iterable[tuple[needs.Need, ...]]:
-    """Return the variants of one choice among a pod's alternatives, with the number of NICs that suits each type of node.
-
-    A claim means what it says, unless it has the generated form and an administrator has listed its class.
-    """
+    """Return the variants of one choice among a pod's alternatives, with the number of NICs that suits each type of node."""
 
     def variants(need: needs.Need) -> Sequence[needs.Need]:
-        if need.request != claims.NICS_PER_GPU or need.kind not in ("nic", "other"):
-            return (need,)
-        is_listed = any(specs[need.claim] == Spec((Request(need.request, name),)) for name in catalog.per_gpu_classes)
-        return (is_listed and list(_variants(need, _whole_gpus(wanted), catalog))) or (need,)
+        return (is_converted(need, specs, catalog) and list(_variants(need, _whole_gpus(wanted), catalog))) or (need,)
 
     return itertools.product(*map(variants, wanted))
 
@@ -162,3 +163,24 @@ def choose_shared(
         nics.sort(key=lambda nic: (nic not in nearest, min(own[nic] for own in distances)))
         nics = sorted(nics[: max(len(nearest), len(gpus))], key=lambda nic: nic.index)
     return [nic.device_name for nic in nics[: claims.MAX_RESULTS]]
+
+
+def choose_nearer(
+    catalog: device_catalog.Catalog,
+    machine: nodes.NodeTopology,
+    gpus: Iterable[int],
+    own: Collection[str],
+    usable: Collection[str],
+) -> list[str]:
+    """Return the NICs that a pod shares beside its `own`: the nearest ones of each GPU for which it has too few of those.
+
+    Other claims can hold the NICs beside a free GPU. Under the plugin, the pod would have used them all the same.
+    """
+    nics = [nic for nic in machine.nics if nic.device_name in usable]
+    gpus_by_nics = Counter(map(_nearest, _distances(catalog, machine, gpus, nics))) if nics else Counter()
+    nearer = set[str]()
+    for nearest, count in gpus_by_nics.items():
+        names = {nic.device_name for nic in nearest}
+        if len(names.intersection(own)) < len(own) * count // gpus_by_nics.total():
+            nearer |= names.difference(own)
+    return [nic.device_name for nic in nics if nic.device_name in nearer][: claims.MAX_RESULTS - len(own)]

@@ -366,7 +366,11 @@ def choices(
     for place in of_gpus:
         each[place] = needs.as_published(each[place], catalog, only=len(of_gpus) == 1)
     every = itertools.islice(_combinations(specs, each, catalog), MAX_CHOICES**2)
-    possible = (combination for combination in every if gpu_layouts.are_possible(combination, catalog))
+    possible = (
+        needs.within_rails(combination, catalog)
+        for combination in every
+        if gpu_layouts.are_possible(combination, catalog)
+    )
     suitable = (constraints.on_suitable_nodes(specs, combination, catalog) for combination in possible)
     allowed = (own for each in suitable if each is not None for own in nics_per_gpu.sized(each, specs, catalog))
     return tuple(itertools.islice(allowed, MAX_CHOICES)) or (tuple(options[0] for options in each),)

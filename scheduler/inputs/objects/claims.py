@@ -1,14 +1,13 @@
 """Parses the ResourceClaim fields that Muster needs."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import claims, names, quantities
 from scheduler.inputs.objects import binding_conditions, node_selection, pods, sharing_configs
 
-SHARES_NICS = {"source": "FromClass", "opaque": {"driver": names.NO_DRIVER, "parameters": {"sharesNICs": True}}}
-"""The entry in an allocation's configuration which marks its NICs as shared. A user cannot write one of this source."""
+SHARED_NICS_KEY = "sharedNICs"
 
 
 @dataclass(frozen=True, slots=True)
@@ -217,8 +216,19 @@ def _sharing(result: JsonObject, allocation: JsonObject) -> str | None:
         return ""  # the driver refuses the claim, which therefore sets nothing
 
 
+def shared_nics_config(nics: Iterable[str]) -> JsonObject:
+    """Return the entry in an allocation's configuration that marks NICs as shared. No user can write one of this source."""
+    return {"source": "FromClass", "opaque": {"driver": names.NO_DRIVER, "parameters": {SHARED_NICS_KEY: list(nics)}}}
+
+
 def _is_shared_nic(result: JsonObject, allocation: JsonObject) -> bool:
-    return result["request"] == claims.NICS_PER_GPU and SHARES_NICS in (allocation["devices"].get("config") or ())
+    if result["request"] != claims.NICS_PER_GPU:
+        return False
+    every = (
+        each.get("opaque") or {} for each in allocation["devices"].get("config") or () if each["source"] == "FromClass"
+    )
+    own = (each["parameters"] for each in every if each.get("driver") == names.NO_DRIVER)
+    return any(result["device"] in parameters.get(SHARED_NICS_KEY, ()) for parameters in own)
 
 
 def _row(result: JsonObject, allocation: JsonObject) -> claims.Allocation:

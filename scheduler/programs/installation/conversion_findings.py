@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import claims, devices, plugin_resources, quantities, reasons
+from scheduler.core.model.claims import HOST_NIC_CLASS, NIC_CLASS
 from scheduler.core.model.resource_slices import nvidia_reader, vendors
 from scheduler.inputs.objects import device_classes, extended_claims
 from scheduler.programs.installation import findings, node_owners, program_options
@@ -17,7 +18,7 @@ from scheduler.programs.installation.findings import Finding
 SUBJECT = "manifests"
 MANUAL = "docs/reference/installation.md#migrate-from-other-gpu-stacks"
 
-NIC_CLASS, HOST_NIC_CLASS, SHARE_CLASS = "nic.muster.dev", "host-nic.muster.dev", "shared.muster.dev"
+SHARE_CLASS = "shared.muster.dev"
 EFA = "vpc.amazonaws.com/efa"
 MULTUS = "k8s.v1.cni.cncf.io/networks"
 REPLICAS = "nvidia.com/gpu.replicas"

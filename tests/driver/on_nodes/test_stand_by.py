@@ -9,7 +9,7 @@ import pytest
 
 from dra_driver import offers, ownership, ownership_observer
 from scheduler.common.apiserver import paths
-from scheduler.core.model import other_owners
+from scheduler.core.model import names, other_owners
 from tests.driver import victim
 from tests.driver.hardware import machine, state
 from tests.driver.on_nodes import live
@@ -222,3 +222,23 @@ async def test_the_claim_of_another_driver_counts_while_its_pod_is_on_the_node(s
 async def test_an_unknown_node_is_not_taken_for_a_free_one(server):
     decision = await ownership_observer.observe(server.api, "misspelled")
     assert not decision.known and "--node-name" in decision.reason
+
+
+async def test_the_driver_follows_the_rails_annotation_of_its_node_and_reports_a_wrong_name(server, driver):
+    async def has_rails(wanted):
+        items, _ = await server.api.list(live.SLICES)
+        every = (entry["attributes"] for item in items for entry in item["spec"].get("devices") or ())
+        return wanted == [own["interface"]["string"] for own in every if own.get("network") == {"string": "rail"}]
+
+    async def warnings():
+        items, _ = await server.api.list(paths.of("v1", "events"))
+        return [event["message"] for event in items if event["reason"] == "RailsNotFound"]
+
+    first, second, *_ = (nic.name for nic in driver.machine.nics)
+    await server.api.patch(NODE, {"metadata": {"annotations": {names.RAILS: first}}})
+    assert await driver.come_up("", "--discover-s=1"), driver.log_text()
+    await until(lambda: has_rails([first]))
+    await server.api.patch(NODE, {"metadata": {"annotations": {names.RAILS: f"{second},mistyped"}}})
+    await until(lambda: has_rails([second]))
+    [message] = await until(warnings)
+    assert "No NIC matches mistyped in" in message and message.endswith(second)

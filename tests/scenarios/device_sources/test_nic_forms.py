@@ -13,6 +13,7 @@ from scheduler.core.model import names
 from scheduler.core.model.machine_models import gpu_models
 from scheduler.core.model.resource_slices import node_slices
 from scheduler.inputs.cluster import ownership
+from scheduler.inputs.node_rules import dynamic_resources
 from scheduler.inputs.objects import pod_defaults, pods
 from tests.deploy.installation_on_nodes import manuals
 from tests.scenarios.device_sources import nic_clusters, test_rails
@@ -293,6 +294,9 @@ def test_a_start_that_is_interrupted_between_two_claims_still_pairs_all_devices(
         monkeypatch.setattr(home.cluster.home.api, "request", request)
         await home.submit("job", FORMS["separate claims"], 4)
         assert len(written) >= 6 and not scenarios.running(home.cluster)
+        cache = home.cluster.home.scheduler.cache()
+        for pod in (cache.pod_of(each["metadata"]["uid"]) for each in home.cluster.pods()):
+            assert len(dynamic_resources.claims_planned_for(pod, cache)) == 2, "its own plan allocates both claims"
         if fault == "new leader":
             await home.cluster.restart()
         await asyncio.sleep(60)
@@ -455,3 +459,27 @@ def test_a_pod_gets_its_rails_and_its_storage_port_from_two_pools_of_the_shared_
 
     pools = "rdma/ib=nic.muster.dev:per-gpu,rdma/storage=host-nic.muster.dev:per-gpu"
     play(MUSTER, scene, extended_resources=f"nvidia.com/gpu={MUSTER},{pools}")
+
+
+@pytest.mark.regression
+def test_a_pod_of_the_shared_plugin_keeps_the_nics_beside_its_gpus_that_another_claim_holds(play):
+    def asking(amounts):
+        return {"spec": {"containers": [{"name": "main", "resources": {"limits": amounts}}]}}
+
+    async def scene(home):
+        await home.add_node("n", slices_of(HGX, MUSTER, "n"))
+        await home.submit("wide", asking({"nvidia.com/gpu": "2", "vpc.amazonaws.com/efa": "4"}))
+        await home.submit("plain", asking({"nvidia.com/gpu": "4"}))
+        await home.submit("job", limits(2))
+        await home.cluster.restart()
+        [(gpus, nics)] = home.by_container("job-0")
+        assert count_pairs(gpus, nics) == 2 and len(nics) == 4
+        await asyncio.sleep(30)
+        held = [
+            placed.placement.grants[0].nic_mask.bit_count() for placed in scenarios.machine(home.cluster).placed_gangs
+        ]
+        assert sorted(held) == [0, 2, 4] and "DeviceConflict" not in {
+            each["reason"] for each in home.cluster.of("events")
+        }
+
+    play(MUSTER, scene)

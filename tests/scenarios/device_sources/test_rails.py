@@ -158,3 +158,27 @@ def test_every_card_counts_on_a_node_with_hundreds_of_virtual_functions(play):
         assert used == dict.fromkeys(H800.rails, 2) and len(sources.allocated(cluster)) == 24
 
     play(scene)
+
+
+@pytest.mark.regression
+def test_two_requests_that_exceed_the_rails_together_get_other_ports_for_the_smaller(play):
+    async def scene(cluster):
+        add_vendor_node(cluster, "a", H800, DRANET, H800.dranet_devices())
+        await submit(
+            cluster, "job", 1, exactly("gpu", NVIDIA, 4), exactly("storage", DRANET), exactly("nic", DRANET, 8)
+        )
+        assert ports(cluster, H800, "job") == sorted(H800.rails) and ports(cluster, H800, "job", "storage") == ["front"]
+
+    play(scene)
+
+
+def test_a_claim_that_selects_a_storage_port_among_the_rails_is_told_the_class(play):
+    async def scene(cluster):
+        install(cluster, *CHART.values())
+        add_node(cluster, "a", DELL.muster_slices("a"))
+        slow = selecting("nic", RAILS, f"device.attributes['{MUSTER}'].gbps == 200")
+        await submit(cluster, "old", 1, exactly("gpu", MUSTER), slow)
+        await asyncio.sleep(120)
+        assert any(f"request the class {HOST_PORTS}" in event["message"] for event in cluster.of("events"))
+
+    play(scene)
