@@ -10,6 +10,7 @@ from scheduler.inputs.objects import pods
 class Vacancy:
     """A replica whose pods have ended or are terminating, and whose place is reserved for a replacement.
 
+    `service` is the lineage of its service, if that has one.
     `pods_removed_at` is when its pods were gone. `due_at` is since when nothing has kept the controller from replacing it.
     """
 

@@ -82,6 +82,21 @@ def of_service(ctx: Context, service: services.Service, now: float) -> Iterable[
         yield GangAwaitingPods(replace(workload, gang=gang), True, pod)
 
 
+def of_new_revision(ctx: Context, service: services.Service, now: float) -> Iterable[GangAwaitingPods]:
+    """Yield the groups that a rollout has created in a new object, unless the earlier leader had left them waiting."""
+    planned = ctx.cache.plans.planned
+    if service.spec is None or not ctx.cache.services.has_other_revisions(service.name):
+        return
+    queued = {pod.uid for pod in replica_positions.queued(service, planned)}
+    new = [each.members[0] for each in service.waiting_replicas(planned) if each.members[0].uid not in queued]
+    for number, pod in enumerate(new[: service.count_replicas_needing_devices(planned)]):
+        identity = ctx.gang_of(pod)
+        if identity and identity.kind != identities.STANDALONE and (workload := expected_gangs.of_owner(ctx, identity)):
+            position = service.spec.created + number / 1e6, frozenset[str](), None
+            ctx.places.restore({identity.key: position}, now + patience.OWNER_S)
+            yield GangAwaitingPods(ctx.priorities.overridden(workload), True)
+
+
 def of_evicted(ctx: Context, workload: ObservedGang) -> Iterable[GangAwaitingPods]:
     """Yield a gang whose eviction has been carried out, and whose old pods are still terminating."""
     old = [member.pod for member in workload.members if member.pod.node and not member.pod.is_finished_or_abandoned]

@@ -69,8 +69,9 @@ def _has_started(ctx: Context, gang: TrackedGang) -> bool:
 def _is_running_service(ctx: Context, gang: TrackedGang, pod: pods.Pod) -> bool:
     if (own := services.service_membership_of_pod(pod)) is None:
         return gang.plan is not None and services.is_serving_pod(pod, ctx.objects)
-    service = ctx.cache.services[own.service]
-    was_placed = any(each.node for each in service.terminating) or any(ctx.services.vacancies_of(own.service))
+    lineage = ctx.cache.services.lineage_of(own.service, pod)
+    service = ctx.cache.services[lineage]
+    was_placed = any(each.node for each in service.terminating) or any(ctx.services.vacancies_of(lineage))
     return was_placed or any(each.is_placed(ctx.cache.plans.planned) for each in service.replicas)
 
 

@@ -227,6 +227,8 @@ class Replica:
         When its service was created, in seconds since 1970, or 0 if unknown. A rollout does not change it.
     enough : int
         With this many placed replicas a rollout proceeds, so that further ones are optional. 0 if it needs its surge.
+    lineage : ServiceName or None
+        Set if a rollout replaces its service with another object. All of those have the same lineage.
     """
 
     pool: str
@@ -244,6 +246,12 @@ class Replica:
     unit_sizes: tuple[tuple[str, int], ...] = field(default=(), compare=False)
     level: str = field(default="", compare=False)
     starts_alone: bool = field(default=False, compare=False)
+    lineage: ServiceName | None = None
+
+    @property
+    def lineage_or_service(self) -> ServiceName | None:
+        """What the replicas that can replace each other have in common."""
+        return self.lineage or self.service
 
     @property
     def unit_name(self) -> str:

@@ -18,7 +18,7 @@ from scheduler.core.model import fabrics, gangs, names
 from scheduler.inputs.cluster import caches
 from scheduler.inputs.node_rules import framework
 from scheduler.inputs.objects import pods, service_specs
-from scheduler.inputs.workloads import identities, interfaces, observed_gangs, operators, services
+from scheduler.inputs.workloads import identities, interfaces, observed_gangs, operators, service_lineages, services
 
 POOL = "InferencePool"
 
@@ -31,7 +31,7 @@ LLM_SERVICE, PART_OF = "app.kubernetes.io/name", {"app.kubernetes.io/part-of": "
 SLEEPER = "dual-pods.llm-d.ai/inference-server-config"
 """The annotation on pods that request GPUs on which llm-d wakes or starts a server with this configuration."""
 
-SET = "disaggregatedset.x-k8s.io"
+SET = service_lineages.SET
 LLM_D_ROLE, SET_ROLE = "llm-d.ai/role", f"{SET}/role"
 """The labels with a pod's inference stage, used by llm-d's router and by LeaderWorkerSet's DisaggregatedSet."""
 
@@ -109,8 +109,10 @@ def replica(
     if not (found.pool or own):
         return None
     has_own_spread = any(rule.skew for pod in members for rule in pod.shared_rules)
+    lineage = cache.services.lineage_of(own.service, members[0]) if own else None
     return replace(
         found,
+        lineage=None if own and lineage == own.service else lineage,
         spread=(bool(found.pool) or cache.options.spreads_services) and not has_own_spread,
         service=own.service if own else None,
         revision=own.revision if own and members[0].owner.kind == services.REPLICA_SET else "",

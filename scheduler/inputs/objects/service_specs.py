@@ -47,7 +47,7 @@ class ServiceSpec:
         The object's own annotations among `CONSENT`.
     controller : Owner
         The object that created this one, such as an InferenceService.
-    announced : int
+    announced : int or None
         How many replicas that object has said it will give this one, which it creates empty or grows step by step.
     """
 
@@ -68,12 +68,12 @@ class ServiceSpec:
     hold: str = ""
     consent: tuple[tuple[str, str], ...] = ()
     controller: pods.Owner = pods.Owner()
-    announced: int = 0
+    announced: int | None = None
 
     @property
     def intended(self) -> int:
         """How many replicas it is to have in the end."""
-        return max(self.wanted, self.announced)
+        return max(self.wanted, self.announced or 0)
 
     @property
     def enough(self) -> int:

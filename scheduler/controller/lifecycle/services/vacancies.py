@@ -31,14 +31,17 @@ def reserve(ctx: Context, key: str, members: Sequence[pods.Pod], now: float, par
     if own is None or ctx.overdue.any_of(members) or needs_admission(members[0]):
         release(ctx, key)
         return False
-    service, planned = ctx.cache.services[own.service], ctx.cache.plans.planned
+    lineage = ctx.cache.services.lineage_of(own.service, members[0])
+    service, planned = ctx.cache.services[lineage], ctx.cache.plans.planned
     is_new = key not in ctx.services.vacancies
-    vacancy = ctx.services.vacancies.setdefault(key, service_records.Vacancy(own.service, own.replica, now))
-    ahead = [*dict.fromkeys(ctx.services.vacancies[each].replica for each in ctx.services.vacancies_of(own.service))]
+    vacancy = ctx.services.vacancies.setdefault(key, service_records.Vacancy(lineage, own.replica, now))
+    ahead = [*dict.fromkeys(ctx.services.vacancies[each].replica for each in ctx.services.vacancies_of(lineage))]
     turn = ahead.index(vacancy.replica)
-    wanted = (partly or turn < service.count_replicas_needing_devices(planned)) and not replacements.is_scaled_away(
-        members[0], ctx.objects
-    )
+    is_rolling = ctx.cache.services.has_other_revisions(own.service, members[0])
+    is_dropped = not is_rolling and replacements.is_scaled_away(members[0], ctx.objects)
+    wanted = (partly or turn < service.count_replicas_needing_devices(planned)) and not is_dropped
+    if not wanted and lineage != own.service:
+        wanted = _may_grow_unannounced(ctx, key, service, now)
     # Which of the smaller replicas a larger one needs is known only when it is placed.
     awaited = replica_sizes.awaited(ctx, service, key)
     is_next = turn * replica_sizes.of_replica(ctx, key) < awaited and replica_sizes.is_progressing(ctx, service)
@@ -49,6 +52,19 @@ def reserve(ctx: Context, key: str, members: Sequence[pods.Pod], now: float, par
         if identity := ctx.gang_of(replica.members[0]):
             ctx.registry.mark(identity)
     return True
+
+
+def _may_grow_unannounced(ctx: Context, key: str, service: services.Service, now: float) -> bool:
+    """Return whether a lineage that has just shrunk may be about to grow, although its objects do not show that.
+
+    Dynamo scales or creates the new object a moment after the old one.
+    """
+    if service.spec is None or service.spec.announced is not None:
+        return False
+    until = ctx.services.vacancies[key].since + patience.BEHIND_S
+    if now < until and key in ctx.registry.gangs:
+        ctx.registry.look_at(ctx.registry.gangs[key], until)
+    return now < until
 
 
 def needs_admission(pod: pods.Pod) -> bool:
@@ -87,10 +103,10 @@ def _has_expired(
 
 def open_to(ctx: Context, gang: gangs.Gang, any_stage: bool = False) -> list[str]:
     """Return the gangs whose place a waiting replica may take. Devices that can be used soonest go first."""
-    if not (gang.replica and gang.replica.service):
+    if not (gang.replica and (service := gang.replica.lineage_or_service)):
         return []
     choices = []
-    for key in ctx.services.vacancies_of(gang.replica.service):
+    for key in ctx.services.vacancies_of(service):
         if old := ctx.registry.gangs.get(key):
             same_stage = any_stage or bool(identities.parents(old.workload.identity)) == bool(gang.parents)
             if key == gang.name or old.last_pod is None or not same_stage:

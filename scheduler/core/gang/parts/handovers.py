@@ -36,6 +36,6 @@ class Handover:
     was_moved: bool = False
 
     def is_for_service_of(self, gang: gangs.Gang) -> bool:
-        """Return whether `gang` is a replica of the service to which all the ended replicas belong."""
-        service = gang.replica.service if gang.replica else None
-        return service is not None and all(each.replica and each.replica.service == service for each in self.ended)
+        """Return whether `gang` is a replica of the service, in any revision, to which all the ended replicas belong."""
+        own = gang.replica.lineage_or_service if gang.replica else None
+        return own is not None and all(each.replica and each.replica.lineage_or_service == own for each in self.ended)

@@ -68,7 +68,8 @@ def would_rollout_waste_idle_node(state: state_views.StateView, placement: place
     if own is None or not any(free.free_mask[row] == free.topology.all_gpus[row] for row in placement.nodes):
         return False
     others = (each.replica for each in list_peer_replicas(state, gang))
-    rolls = any(each.service == own.service and each.revision != own.revision for each in others)
+    related = (each for each in others if each.lineage_or_service == own.lineage_or_service)
+    rolls = any((each.service, each.revision) != (own.service, own.revision) for each in related)
     is_small = gang.gpus < int(free.topology.gpus[placement.nodes[0]])
     return rolls and (
         is_small or any(each.count and each.whole_gpus > gang.gpus for each in state.queue.request_groups.values())

@@ -132,7 +132,7 @@ class PodSets:
         return self._by_label[label]
 
 
-def enter[Name](sets: dict[Name, set[informer_store.Key]], name: Name, key: informer_store.Key, there: bool) -> None:
+def enter[Name, Key](sets: dict[Name, set[Key]], name: Name, key: Key, there: bool) -> None:
     """Add `key` to `sets[name]` if `there` is true, and remove it otherwise. Empty sets are deleted."""
     if there:
         sets.setdefault(name, set()).add(key)

@@ -9,7 +9,7 @@ from scheduler.core.model.gangs import ServiceName
 from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.cluster.indexes import pod_sets
 from scheduler.inputs.objects import pods, service_specs
-from scheduler.inputs.workloads import operators, services
+from scheduler.inputs.workloads import operators, service_lineages, services
 
 
 @dataclass(slots=True, eq=False)
@@ -20,8 +20,13 @@ class ServiceIndex:
     _specs: dict[ServiceName, service_specs.ServiceSpec] = field(default_factory=dict)
     _pods: dict[ServiceName, set[informer_store.Key]] = field(default_factory=dict)
     _assembled: dict[ServiceName, services.Service] = field(default_factory=dict)
+    _lineages: dict[ServiceName, ServiceName] = field(default_factory=dict)
+    _revisions: dict[ServiceName, set[ServiceName]] = field(default_factory=dict)
 
     def __getitem__(self, name: ServiceName) -> services.Service:
+        """Return the service of one object, or all those of a lineage as one."""
+        if name in self._revisions:
+            return service_lineages.merge([self[each] for each in sorted(self._revisions[name])])
         if name not in self._pods:
             return services.Service(name, self.spec(name), (), ())
         if name not in self._assembled:
@@ -31,9 +36,19 @@ class ServiceIndex:
     def spec(self, name: ServiceName) -> service_specs.ServiceSpec | None:
         return self._specs.get(name)
 
+    def lineage_of(self, name: ServiceName, pod: pods.Pod | None = None) -> ServiceName:
+        """Return the lineage of a service, or its own name if it has none. Once the object is gone, its `pod` shows that."""
+        found = service_lineages.of_pod(pod) if pod and name not in self._specs else self._lineages.get(name)
+        return found or name
+
+    def has_other_revisions(self, name: ServiceName, pod: pods.Pod | None = None) -> bool:
+        """Return whether the lineage of a service has another object."""
+        return any(each != name for each in self._revisions.get(self.lineage_of(name, pod), ()))
+
     def with_templates(self) -> list[services.Service]:
-        """Return the services whose replicas are single pods with devices, also if they have none now."""
-        return [self[name] for name, spec in sorted(self._outermost_specs()) if spec.template]
+        """Return the services and lineages whose replicas have devices, also if they have none now."""
+        found = {self.lineage_of(name) for name, spec in self._outermost_specs() if spec.templates}
+        return [self[name] for name in sorted(found)]
 
     def in_namespace(self, namespace: str) -> list[services.Service]:
         """Return a namespace's services that have or would create pods with devices."""
@@ -55,24 +70,23 @@ class ServiceIndex:
             return []
         before, after = self._specs.pop(name, None), change.after
         self._assembled.pop(name, None)
+        if lineage := self._lineages.pop(name, None):
+            pod_sets.enter(self._revisions, lineage, name, False)
         if after is None:
             return []
         if change.kind not in services.SERVICE_KINDS_BY_STORE:
             after = operators.registry().workloads[name.kind].read_service_spec(after)
         self._specs[name] = after
+        if not _is_nested(after) and (lineage := service_lineages.of_spec(after)):
+            self._lineages[name] = lineage
+            pod_sets.enter(self._revisions, lineage, name, True)
         if after.pool != (before.pool if before else ""):
             return sorted(self._pods.get(name, ()))
         every = self._pods.get(name, ()) if after.enough != (before.enough if before else 0) else ()
         return sorted(key for key in every if (pod := self.store["pods"].get(key)) and not pod.node)
 
     def _outermost_specs(self) -> Iterator[tuple[ServiceName, service_specs.ServiceSpec]]:
-        """Leave out the objects through which another service, or a leader pod, creates pods. Those count for it."""
-        outer = {"Pod", *(each.kind for each in operators.registry().serving)}
-        return (
-            (name, spec)
-            for name, spec in self._specs.items()
-            if spec.controller.kind not in outer or name in self._pods
-        )
+        return ((name, spec) for name, spec in self._specs.items() if not _is_nested(spec) or name in self._pods)
 
     def _assemble(self, name: ServiceName) -> services.Service:
         every = [self.store["pods"][key] for key in sorted(self._pods[name])]
@@ -83,6 +97,11 @@ class ServiceIndex:
                 revisions[own.replica] = own.revision
         replicas = [services.Replica(key, revisions[key], tuple(own)) for key, own in members.items()]
         return services.Service(name, self.spec(name), replicas, [pod for pod in every if pod.deleting])
+
+
+def _is_nested(spec: service_specs.ServiceSpec) -> bool:
+    """Return whether another service, or a leader pod, creates pods through an object. Those count for that service."""
+    return spec.controller.kind in {"Pod", *(each.kind for each in operators.registry().serving)}
 
 
 def uses_devices(pod: pods.Pod) -> bool:

@@ -132,11 +132,11 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
         worker, size = group.get("workerTemplate"), group.get("size")
         leader = service_specs.with_devices(item, group.get("leaderTemplate") or worker)
         workers = service_specs.with_devices(item, worker, size - 1 if isinstance(size, int) else 0)
-        announced = gang_specs.annotations(item).get(INTENDED, "")
+        announced = "0" if "deletionTimestamp" in item["metadata"] else gang_specs.annotations(item).get(INTENDED, "")
         return replace(
             _service_spec(item),
             templates=leader + workers,
-            announced=int(announced) if _INDEX.fullmatch(announced) else 0,
+            announced=int(announced) if _INDEX.fullmatch(announced) else None,
         )
 
     def first_stage_identity(self, identity: observed_gangs.Identity) -> observed_gangs.Identity:

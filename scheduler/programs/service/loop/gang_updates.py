@@ -116,6 +116,7 @@ class GangSync:
         self._await(takeovers.of_workloads(core, recorded, now))
         for service in core.cache.services.with_templates():
             self._await(takeovers.of_service(core, service, now))
+            self._await(takeovers.of_new_revision(core, service, now))
 
     def _await(self, awaiting: Iterable[takeovers.GangAwaitingPods]) -> None:
         for each in (each for each in awaiting if not self.suspended.cause(each.workload.identity)):

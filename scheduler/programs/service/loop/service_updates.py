@@ -132,8 +132,9 @@ class ServiceUpdates:
         core, cache = self.core, self.core.cache
         self._limits.review(cache.plans.holders.keys() & self._bypassing, now)
         touched, nodes, self._touched, self._nodes = self._touched, self._nodes, set(), set()
+        namespaces = {name.namespace for name in touched}  # A deleted object no longer shows its lineage.
         for key, vacancy in core.services.vacancies.items():
-            if vacancy.service in touched and key in core.registry.gangs:
+            if vacancy.service.namespace in namespaces and key in core.registry.gangs:
                 core.registry.look_at(core.registry.gangs[key], now + patience.LOOK_S)
         self._unreviewed |= touched
         for name in touched:
