@@ -50,7 +50,10 @@ def describe_unit(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: 
     if asked is None or asked.replica is None or (unit := serving_units.unit_of(asked)) is None:
         return None
     replica, own = asked.replica, [member.pod for member in workload.members]
-    parts = list(parts_of_unit(ctx, workload.identity.namespace, replica))
+    parts = [  # An evicted replica's workers keep their nodes until their leader is gone, but run no stage.
+        part._replace(members=[pod for pod in part.members if not (pod.evicted or pod.uid in ctx.victims)])
+        for part in parts_of_unit(ctx, workload.identity.namespace, replica)
+    ]
     label = _shared_label(ctx, own[0], [part for part in parts if part.stage != replica.stage])
     is_level = assigned_domains.is_level(label, ctx.compiled.topology, ctx.compiled.spellings)
     exists = node_constraints.NodeConstraints((node_constraints.Requirement(label, "Exists"),))
