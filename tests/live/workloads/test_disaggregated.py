@@ -85,6 +85,17 @@ async def occupied(team: teams.Team, taken: Sequence[int]) -> AsyncIterator[team
         yield others
 
 
+async def start_urgent_job(team: teams.Team) -> None:
+    name = f"urgent-{uuid.uuid4().hex[:6]}"
+    await team.api.create(
+        paths.of("scheduling.k8s.io/v1", "priorityclasses"), {"metadata": {"name": name}, "value": 1000}
+    )
+    job = work.job("urgent", 1)
+    job["spec"]["template"] = serving.template(team, "urgent", 8, restartPolicy="Never", priorityClassName=name)
+    await team.apply(job)
+    await serving.ready(team, "urgent", 1)
+
+
 def roles_of(pods: Sequence[JsonDict]) -> Counter[str]:
     return Counter(pod["metadata"]["labels"][f"{SET}role"] for pod in pods)
 
@@ -165,16 +176,21 @@ async def test_a_preempted_replica_uses_up_no_restart(team: teams.Team, startup:
     role = Role(1, 8, 4, {"startupPolicy": startup})
     await team.apply(leader_worker_set(group_spec(team, role, identity, maxGroupRestarts=0)))
     before = await ready(team, 4)
-    name = f"urgent-{uuid.uuid4().hex[:6]}"
-    await team.api.create(
-        paths.of("scheduling.k8s.io/v1", "priorityclasses"), {"metadata": {"name": name}, "value": 1000}
-    )
-    job = work.job("urgent", 1)
-    job["spec"]["template"] = serving.template(team, "urgent", 8, restartPolicy="Never", priorityClassName=name)
-    await team.apply(job)
-    await serving.ready(team, "urgent", 1)
+    await start_urgent_job(team)
     await team.delete(work.BATCH, "jobs", "urgent")
     after = await ready(team, 4)
     assert {pod["metadata"]["uid"] for pod in before}.isdisjoint(pod["metadata"]["uid"] for pod in after)
     notes = (await team.get(work.LWS, "leaderworkersets", "chat"))["metadata"].get("annotations", {})
     assert f"{GROUP}group-restart-counts" not in notes
+
+
+@only_muster
+@both_identities
+async def test_a_unit_whose_workers_come_late_is_preempted_whole(team: teams.Team, identity: str) -> None:
+    role = Role(1, 8, 2, {"startupPolicy": "LeaderReady"})
+    await team.apply(disaggregated_set(team, Scene(role, role), identity))
+    await ready(team, 4)
+    await start_urgent_job(team)
+    await ready(team, 0, waiting=2)
+    await team.delete(work.BATCH, "jobs", "urgent")
+    await ready(team, 4)
