@@ -17,6 +17,7 @@ class Role(NamedTuple):
     replicas: int
     gpus: int
     size: int = 1
+    startup: str = "LeaderCreated"
 
 
 class Groups:
@@ -35,6 +36,7 @@ class Groups:
         self._template = operator_manifests.template(role.gpus, terminationGracePeriodSeconds=30)
         group = {"size": role.size, "workerTemplate": self._template | {"metadata": {"labels": labels}}}
         spec = {"replicas": 0, "leaderWorkerTemplate": group, "rolloutStrategy": {"rollingUpdateConfiguration": limits}}
+        spec["startupPolicy"] = role.startup
         uid = self._cluster.create(SETS, {"metadata": {"name": self.name}, "spec": spec})["metadata"]["uid"]
         self._reference = {"apiVersion": API, "kind": "LeaderWorkerSet", "name": self.name, "uid": uid}
         self._uids = {self.name: self._create_stateful_set(self.name, {"replicas": 0})}
@@ -59,9 +61,9 @@ class Groups:
         return sum(groups.count(group) == self._role.size for group in range(self.wanted))
 
     def step(self) -> None:
-        present = {name_of(pod): pod["metadata"] for pod in self._cluster.pods(self.name)}
-        for name, metadata in present.items():
-            group = int(metadata["labels"][PREFIX + "group-index"])
+        present = {name_of(pod): pod for pod in self._cluster.pods(self.name)}
+        for name, pod in present.items():
+            group = int(pod["metadata"]["labels"][PREFIX + "group-index"])
             leader = f"{self.name}-{group}"
             if group >= self.wanted and (name == leader or leader not in present):
                 if name != leader and self._uids.pop(leader, None):
@@ -69,7 +71,8 @@ class Groups:
                 self._cluster.delete("pods", name)
         for group in range(self.wanted):
             leader = f"{self.name}-{group}"
-            for index in range(self._role.size if leader in present else 1):
+            leads = leader in present and (self._role.startup == "LeaderCreated" or is_ready(present[leader]))
+            for index in range(self._role.size if leads else 1):
                 if (name := leader + f"-{index}" * (index > 0)) not in present:
                     self._create_pod(name, leader if index else self.name, group, index)
 

@@ -11,6 +11,7 @@ pytestmark = pytest.mark.slow
 SET = "DisaggregatedSet"
 ROLES = {"prefill": Role(2, 4), "decode": Role(2, 8)}
 GROUPS = {"prefill": Role(2, 2, 2), "decode": Role(2, 4, 2)}
+LATE = {name: role._replace(startup="LeaderReady") for name, role in GROUPS.items()}
 
 
 def counts(roles):
@@ -23,11 +24,12 @@ def counts(roles):
         pytest.param(SET, ROLES, ROLES, "aaa", marks=pytest.mark.regression),
         ("Dynamo", ROLES, ROLES, "aaa"),
         (SET, GROUPS, GROUPS, "aaa"),
+        (SET, LATE, LATE, "aaa"),
         (SET, ROLES, ROLES, "aaaa"),
         (SET, ROLES, ROLES | {"prefill": Role(1, 8)}, "aaa"),
         (SET, ROLES, ROLES | {"decode": Role(4, 4)}, "aaa"),
     ],
-    ids=["set", "Dynamo", "groups", "quota", "larger", "smaller"],
+    ids=["set", "Dynamo", "groups", "late workers", "quota", "larger", "smaller"],
 )
 def test_an_update_gives_no_gpus_to_a_waiting_job(kind, old, new, nodes, tmp_path):
     async def play(site):

@@ -84,16 +84,22 @@ def absorbed_by(ctx: Context, workload: ObservedGang) -> list[str]:
         for each in workload.members
     ):
         return []
-    own = [key, *(each.gang.name for each in ctx.machine.placed_gangs if each.gang.is_follower_of(key))]
-    workers = filter(None, (ctx.cache.pod_of(uid) for name in own[1:] for uid in ctx.registry.gangs[name].ranked))
+    own = _with_ended_workers(ctx, key)
     others = [name for name in vacancies.open_to(ctx, new, any_stage=True) if name not in own]
-    if not (others and all(map(services.is_terminating_or_finished, workers))):
+    if not (own and others):
         return []
     whole = followed_gangs.add_all_future_followers(new, ctx.compiled.topology)
     fitting, needed = vacant_devices.match_replacements_to_ended_replicas(ctx.machine, [whole], [*own, *others])
     if not (fitting or replica_sizes.is_whole(new)):
         return []  # The workers of the other groups are deleted only after their leaders.
     return list(dict.fromkeys([*own, *(needed or others)]))
+
+
+def _with_ended_workers(ctx: Context, key: str) -> list[str]:
+    """Return a gang and those of its later workers, or nothing while any of these workers is still running."""
+    followers = [each.gang.name for each in ctx.machine.placed_gangs if each.gang.is_follower_of(key)]
+    workers = filter(None, (ctx.cache.pod_of(uid) for name in followers for uid in ctx.registry.gangs[name].ranked))
+    return [key, *followers] if all(map(services.is_terminating_or_finished, workers)) else []
 
 
 def _submit(ctx: Context, exchange: Exchange, now: float) -> Step[None]:
@@ -110,6 +116,9 @@ def _exchange(ctx: Context, gang: TrackedGang, now: float) -> Exchange | None:
         return None
     if not (ended := vacancies.open_to(ctx, request)):
         return None
+    if not replica_sizes.is_whole(request):  # A leader starts only where its workers fit too.
+        whole = next(filter(None, (_with_ended_workers(ctx, key) for key in ended)), None)
+        return Exchange(whole, [gang]) if whole else None
     service, size = ctx.cache.services[ctx.services.vacancies[ended[0]].service], quotas.requested_gpu_milli(request)
     is_current = replica_sizes.of_template(ctx, service) in (0, size)
     old = vacant_devices.find_gang_by_name(ctx.machine, ended[0])
@@ -117,7 +126,7 @@ def _exchange(ctx: Context, gang: TrackedGang, now: float) -> Exchange | None:
         size,
         quotas.gang_cost_milli(request),
     )
-    if not replica_sizes.is_whole(request) or (is_current and is_alike):
+    if is_current and is_alike:
         return Exchange(ended[:1], [gang])
 
     new = [gang, *(each for each in _waiting(ctx, service) if each is not gang)]

@@ -1,6 +1,7 @@
 """Decides for how long a service keeps the devices of a replica that has ended, and which of them a replacement gets."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from scheduler.controller.lifecycle import patience, service_records
 from scheduler.controller.lifecycle.context import Context
@@ -17,7 +18,10 @@ def reserve_gang(ctx: Context, gang: TrackedGang, now: float) -> bool:
     is_replica = identity.kind == identities.STANDALONE or operators.of(identity).is_service
     ran = (gang.plan is not None and gang.settled) or gang.evicted_at is not None
     if is_replica and ran and gang.last_pod and (gang.key in machine.placed_gangs or gang.key in machine.queue.waiting):
-        return reserve(ctx, gang.key, ctx.all_stages(gang) or [gang.last_pod], now)
+        members = ctx.all_stages(gang)
+        if _is_lost_leader(ctx, gang.key):  # Workers that stay must not prolong the reservation.
+            members = [pod for pod in members if services.is_terminating_or_finished(pod)]
+        return reserve(ctx, gang.key, members or [gang.last_pod], now)
     release(ctx, gang.key)
     return False
 
@@ -37,6 +41,14 @@ def reserve(ctx: Context, key: str, members: Sequence[pods.Pod], now: float, par
     vacancy = ctx.services.vacancies.setdefault(key, service_records.Vacancy(lineage, own.replica, now))
     ahead = [*dict.fromkeys(ctx.services.vacancies[each].replica for each in ctx.services.vacancies_of(lineage))]
     turn = ahead.index(vacancy.replica)
+    # Workers are deleted only after their leader, but their replica is lost with it.
+    lost = {
+        ctx.services.vacancies[each].replica
+        for each in ctx.services.vacancies_of(lineage)
+        if _is_lost_leader(ctx, each)
+    }
+    if lost:
+        service = replace(service, replicas=[each for each in service.replicas if each.name not in lost])
     is_rolling = ctx.cache.services.has_other_revisions(own.service, members[0])
     is_dropped = not is_rolling and replacements.is_scaled_away(members[0], ctx.objects)
     wanted = (partly or turn < service.count_replicas_needing_devices(planned)) and not is_dropped
@@ -52,6 +64,14 @@ def reserve(ctx: Context, key: str, members: Sequence[pods.Pod], now: float, par
         if identity := ctx.gang_of(replica.members[0]):
             ctx.registry.mark(identity)
     return True
+
+
+def _is_lost_leader(ctx: Context, key: str) -> bool:
+    """Return whether an ending gang is a leader whose workers are a gang of their own, and that is not recreated."""
+    gang = ctx.registry.gangs.get(key)
+    if gang is None or (placed := ctx.placed_gang(gang)) is None:
+        return False
+    return any(role.followers for role in placed.gang.roles) and not _returns(ctx, gang)
 
 
 def _may_grow_unannounced(ctx: Context, key: str, service: services.Service, now: float) -> bool:
