@@ -194,3 +194,14 @@ async def test_a_unit_whose_workers_come_late_is_preempted_whole(team: teams.Tea
     await ready(team, 0, waiting=2)
     await team.delete(work.BATCH, "jobs", "urgent")
     await ready(team, 4)
+
+
+@only_muster
+@both_identities
+async def test_a_waiting_job_gets_no_gpu_of_a_set_that_is_updated(team: teams.Team, identity: str) -> None:
+    scene = Scene(Role(4, 4), Role(2, 8))
+    for revision in (0, 1):
+        await team.apply(disaggregated_set(team, scene, identity, revision))
+        await ready(team, scene.pods, revision)
+        await serving.queue_job(team)
+    await serving.ready(team, "train", 0, waiting=1)
