@@ -50,7 +50,9 @@ def reserve(ctx: Context, key: str, members: Sequence[pods.Pod], now: float, par
     if lost:
         service = replace(service, replicas=[each for each in service.replicas if each.name not in lost])
     is_rolling = ctx.cache.services.has_other_revisions(own.service, members[0])
-    is_dropped = not is_rolling and replacements.is_scaled_away(members[0], ctx.objects)
+    # The StatefulSet of a group's workers is deleted with their leader, also if that is replaced.
+    direct = (pod for pod in members if pod.owner.name == own.service.name)
+    is_dropped = not is_rolling and any(replacements.is_scaled_away(pod, ctx.objects) for pod in direct)
     wanted = (partly or turn < service.count_replicas_needing_devices(planned)) and not is_dropped
     if not wanted and lineage != own.service:
         wanted = _may_grow_unannounced(ctx, key, service, now)
