@@ -32,10 +32,18 @@ def partly_read(problem: str) -> str:
     return f"Muster ignores a part of this object, and uses the rest as usual; {problem}"
 
 
+def costly_selectors(gang: str) -> str:
+    return (
+        f"the device selectors of {gang} are expensive to evaluate, so Muster handles other workloads first; "
+        "to start sooner, use simpler selectors"
+    )
+
+
 def unknown_scheduler(scheduler: str) -> str:
     """Format the warning that a scheduler may not exist, because it has never bound or refused a pod."""
     return (
-        f"no scheduler {scheduler} has bound or refused any pod, so it may not exist: install it, or recreate the pods "
+        f"the pods name the scheduler {scheduler}, which may not be installed, because Muster has not seen it handle "
+        "any pod: install it, or recreate the pods "
         "with schedulerName: default-scheduler (the gang scheduling option of an operator overwrites that field)"
     )
 

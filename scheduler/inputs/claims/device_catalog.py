@@ -241,8 +241,8 @@ class Catalog:
         The extended resources that count partitions or time slices on some node.
     per_gpu_classes : frozenset of str
         The DeviceClasses to which an administrator converts a resource with ``:per-gpu``.
-    too_costly : dict
-        The cache of `selector_costs.are_too_costly`.
+    costs : KnownCosts
+        The cache of `selector_costs`.
     """
 
     device_sets: tuple[DeviceSet, ...]
@@ -264,7 +264,7 @@ class Catalog:
     pod_requests: dict[bytes, tuple[requests.PodRequest, ...]] = field(default_factory=dict, init=False)
     device_rules: dict[Key, dict[Hashable, Any]] = field(default_factory=dict, init=False)
     narrowed_by_labels: set[node_constraints.NodeConstraints] = field(default_factory=set, init=False)
-    too_costly: dict[bytes, bool] = field(default_factory=dict, kw_only=True)
+    costs: budgets.KnownCosts = field(default_factory=budgets.KnownCosts, kw_only=True)
     _link_tables: dict[Key, subsets.GpuSubsetTables] = field(default_factory=dict, init=False)
 
     @property
@@ -471,8 +471,8 @@ def of(
         doubles=doubles,
         layouts=shared_counters.layouts(slices),
     )
-    if before and before.too_costly and catalog.size >= before.size:  # Each refusal would cost a whole budget again.
-        catalog.too_costly.update(each for each in before.too_costly.items() if each[1])
+    if before:
+        catalog.costs.inherit(before.costs, catalog.size < before.size)
     return catalog
 
 

@@ -12,9 +12,12 @@ from scheduler.inputs.claims.selectors import budgets, cel_device
 from scheduler.inputs.objects import claims, device_classes
 
 type Classes = Mapping[str, device_classes.DeviceClass]
-type RequestOptions = Sequence[claims.Request] | Sequence[claim_drivers.DeviceKind]
+type RequestOptions = Sequence[claims.Request | claim_drivers.DeviceKind]
 
 MAX_CACHED = 4096
+
+QUICK_STEPS = 1000
+"""The steps that selectors get while other work waits: about as long as the rest of a small gang's reconciliation."""
 
 
 def request_options(specs: Iterable[claims.Spec]) -> Iterator[claims.Request]:
@@ -41,24 +44,53 @@ def affordable(spec: claims.Spec, classes: Classes, catalog: device_catalog.Cata
 
 def are_too_costly(asked: RequestOptions, classes: Classes, catalog: device_catalog.Catalog) -> bool:
     """Return whether the selectors of some requests together exceed the budget. The answer is cached."""
+    return bool(try_within(budgets.MAX_STEPS, asked, classes, catalog))
+
+
+def try_within(steps: int, asked: RequestOptions, classes: Classes, catalog: device_catalog.Catalog) -> bool | None:
+    """Return the answer of `are_too_costly`, or None if it is not cached and takes more than `steps` to find."""
     if not any(option.selectors for option in asked):
         return False
-    # Each kind of request is evaluated by itself later, even if only its capacity or tolerations differ.
-    kinds = {
-        msgspec.json.encode((selectors, option.capacity, option.tolerations)): selectors
+    kinds, known = _kinds(asked, classes), catalog.costs
+    key = _digest(b"".join(kinds))
+    if key not in known.too_costly and known.exceeded.get(key, 0) < steps:
+        for cached in (known.too_costly, known.exceeded, known.affordable):
+            if len(cached) >= MAX_CACHED:
+                cached.clear()
+        limit = steps if steps < budgets.MAX_STEPS else None
+        if not _exceed(kinds.values(), catalog, budgets.Budget(catalog.size, limit)):
+            known.too_costly[key] = False
+            known.affordable.update(kinds)
+        elif limit is None:
+            known.too_costly[key] = True
+        else:
+            known.exceeded[key] = limit
+    return known.too_costly.get(key)
+
+
+def are_known_to_be_affordable(asked: RequestOptions, classes: Classes, catalog: device_catalog.Catalog) -> bool:
+    """Return whether selectors are within the budget. Those that no pod has needed yet get only `QUICK_STEPS`."""
+    answer = try_within(QUICK_STEPS, asked, classes, catalog)
+    if answer is None:
+        own = _kinds([option for option in asked if option.selectors], classes)
+        return catalog.costs.affordable.issuperset(own) and not are_too_costly(asked, classes, catalog)
+    return not answer
+
+
+def _kinds(asked: RequestOptions, classes: Classes) -> dict[bytes, tuple[str, ...]]:
+    """Return the selectors of each kind of request. Each is evaluated later, even if only capacity or tolerations differ."""
+    return {
+        _digest(msgspec.json.encode((selectors, option.capacity, option.tolerations))): selectors
         for option in asked
         for selectors in (device_classes.selectors_of(option, classes),)
     }
-    key = hashlib.blake2b(b"".join(kinds), digest_size=16).digest()
-    if key not in catalog.too_costly:
-        if len(catalog.too_costly) >= MAX_CACHED:
-            catalog.too_costly.clear()
-        catalog.too_costly[key] = _exceed(kinds.values(), catalog)
-    return catalog.too_costly[key]
 
 
-def _exceed(kinds: Iterable[tuple[str, ...]], catalog: device_catalog.Catalog) -> bool:
-    budget = catalog.budget()
+def _digest(content: bytes) -> bytes:
+    return hashlib.blake2b(content, digest_size=16).digest()
+
+
+def _exceed(kinds: Iterable[tuple[str, ...]], catalog: device_catalog.Catalog, budget: budgets.Budget) -> bool:
     try:
         for selectors in kinds:
             budget.charge(sum(map(len, selectors)) // budgets.CHARACTERS_PER_STEP)

@@ -98,7 +98,7 @@ def _may_allocate_by_name(cache: caches.ClusterCache) -> bool:
     """
     catalog, classes = cache.live.catalog(), cache.device_classes()
     for kinds in list(cache.claim_index.device_kinds) if catalog.others.slices else ():
-        if not selector_costs.are_too_costly(kinds, classes, catalog):
+        if selector_costs.are_known_to_be_affordable(kinds, classes, catalog):
             known = [device_classes.selectors_of(kind, classes) for kind in kinds if kind.device_class in classes]
             others = [selectors for selectors in known if catalog.is_for_others(selectors)]
             if 0 < len(others) < len(known) or any(joined_claims.have_pcie_root(each, catalog) for each in others):
@@ -173,7 +173,7 @@ def _supplies(cache: caches.ClusterCache) -> Iterator[claim_drivers.Supply]:
     catalog = cache.live.catalog()
     classes = {name: each for (_, name), each in cache.store["classes"].items()}
     of_claims = list(cache.claim_index.device_kinds) if catalog.foreign else ()
-    affordable = (kinds for kinds in of_claims if not selector_costs.are_too_costly(kinds, classes, catalog))
+    affordable = (kinds for kinds in of_claims if selector_costs.are_known_to_be_affordable(kinds, classes, catalog))
     for kind in dict.fromkeys(kind for kinds in affordable for kind in kinds):
         request = claims.Request("", kind.device_class, selectors=kind.selectors)
         supply = claim_drivers.supply(kind, classes, catalog)

@@ -37,6 +37,11 @@ def merge_claim_specs(specs: Iterable[claims.Spec]) -> claims.Spec:
     return claims.Spec(tuple(request for spec in specs for request in spec.requests))
 
 
+def request_options_of_pod(pod: pods.Pod, cache: caches.ClusterCache) -> list[claims.Request]:
+    """Return the requests and alternatives of all of a pod's claims, whose selectors share one budget."""
+    return list(selector_costs.request_options(spec for _, spec in _claim_specs_of_pod(pod, cache)))
+
+
 def _requests_stripped_of_costly_selectors(spec: claims.Spec, cache: caches.ClusterCache) -> list[claims.Request]:
     """Return all of a claim's requests and alternatives, stripped of selectors that are too costly to evaluate.
 

@@ -2,12 +2,12 @@
 
 import uuid
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import names, plugin_resources
-from scheduler.inputs.claims import plugin_requests
+from scheduler.inputs.claims import plugin_requests, selector_costs
 from scheduler.inputs.cluster import caches, claimed_resources, ownership
 from scheduler.inputs.objects import claims, device_classes, extended_claims, pods
 from scheduler.inputs.workloads import gang_specs, identities, operators
@@ -176,9 +176,20 @@ def _any(
     specs: Sequence[claims.Spec | None],
     cache: caches.ClusterCache,
 ) -> bool | None:
-    """Return whether something holds for any of a pod's claims, or None if that depends on one that is missing."""
-    answer = question(ownership.merge_claim_specs(filter(None, specs)), cache)
-    return None if not answer and None in specs else answer
+    """Return whether something holds for any of a pod's claims, or None if that depends on one that is missing.
+
+    The webhook shares its thread with the control loop, so it answers for costly selectors by their DeviceClass alone.
+    """
+    whole = ownership.merge_claim_specs(filter(None, specs))
+    options = list(selector_costs.request_options([whole]))
+    is_costly = any(option.selectors for option in options) and (
+        selector_costs.try_within(selector_costs.QUICK_STEPS, options, cache.device_classes(), cache.live.catalog())
+        is None
+    )
+    if is_costly:
+        whole = claims.Spec(tuple(replace(option, selectors=()) for option in options))
+    answer = question(whole, cache)
+    return None if not answer and (is_costly or None in specs) else answer
 
 
 def _generated(kind: str, name: str) -> claims.Spec | None:

@@ -187,7 +187,7 @@ async def test_pods_of_a_scheduler_that_does_not_exist_get_no_gpus(
     kuberay_for_another_scheduler: None, team: teams.Team
 ) -> None:
     await team.apply(WORKLOADS["raycluster"][0])
-    await waits_whole(team, "no scheduler scheduler-plugins")
+    await waits_whole(team, "name the scheduler scheduler-plugins")
 
 
 @pytest.mark.parametrize(("example", "pods"), [("train", 2), ("pytorchjob", 2), ("rayjob", 4), ("mpijob", 3)])

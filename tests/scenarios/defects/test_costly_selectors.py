@@ -8,6 +8,7 @@ import pytest
 from scheduler.endpoints.webhook import admission
 from scheduler.inputs.claims.selectors import budgets, cel, cel_device
 from scheduler.inputs.cluster import webhook_lookup
+from scheduler.programs.service.loop import costly_gangs, executors
 from tests.endpoints.webhook import reviews
 from tests.support import live, mock_clusters, scenarios
 
@@ -30,25 +31,30 @@ def request(name: str, *selectors: str, device_class: str = live.GPU_CLASS) -> d
 @pytest.fixture
 def steps(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """Count the steps of all evaluations, whoever runs them, under a tenth of the budget."""
-    counted, holds = [0], cel.Program.holds
+    counted, evaluate = [0], cel.Program.evaluate
 
-    def counting(self: cel.Program, device: cel_device.Device) -> bool:
+    def counting(self: cel.Program, device: cel_device.Device, *limit: int) -> object:
         try:
-            return holds(self, device)
+            return evaluate(self, device, *limit)
         finally:
             counted[0] += device.steps[0]
 
-    monkeypatch.setattr(cel.Program, "holds", counting)
+    monkeypatch.setattr(cel.Program, "evaluate", counting)
     monkeypatch.setattr(budgets, "MAX_STEPS", SMALL)
+    monkeypatch.setattr(costly_gangs, "GROWTH", 4)
     return counted
 
 
-async def submit(cluster: mock_clusters.MockCluster, name: str, requests: list[dict[str, Any]]) -> None:
+def create(cluster: mock_clusters.MockCluster, name: str, requests: list[dict[str, Any]]) -> None:
     spec = {"spec": {"devices": {"requests": requests}}}
     cluster.create(mock_clusters.TEMPLATES, {"metadata": {"name": name}, "spec": spec})
     pod = live.pod(name, claim=name)
     pod["metadata"]["labels"] = {"gang": name}
     cluster.create("pods", pod)
+
+
+async def submit(cluster: mock_clusters.MockCluster, name: str, requests: list[dict[str, Any]]) -> None:
+    create(cluster, name, requests)
     await asyncio.sleep(20)
 
 
@@ -122,6 +128,73 @@ def test_a_pod_has_one_budget_from_its_admission_on(tmp_path, monkeypatch, steps
         assert steps[0] < 3 * SMALL
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
+
+
+async def until_bound(cluster: mock_clusters.MockCluster, name: str) -> None:
+    async with asyncio.timeout(60):
+        while not cluster.get("pods", name)["spec"].get("nodeName"):
+            await asyncio.sleep(0.05)
+
+
+@pytest.mark.parametrize("is_new_leader", [False, True], ids=["same leader", "new leader"])
+def test_the_work_before_an_ordinary_pod_does_not_grow_with_the_costly_ones(
+    tmp_path, monkeypatch, steps, is_new_leader
+):
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        if is_new_leader:
+            await cluster.home.stop()
+        for number in range(60):
+            create(cluster, f"costly-{number}", [request("r", loops(f"{OWN}.uuid", number))])
+        create(cluster, "plain", [request("r")])
+        if is_new_leader:
+            await cluster.home.start(**cluster.settings)
+        await until_bound(cluster, "plain")
+        assert 0 < started_after[0] < SMALL
+
+    started_after, write = [], executors.Executor.write
+
+    def noting(*arguments: Any, **more: Any) -> Any:
+        started_after.append(steps[0])
+        return write(*arguments, **more)
+
+    monkeypatch.setattr(executors.Executor, "write", noting)
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
+
+
+def test_a_costly_selector_within_the_budget_gets_its_answer_behind_others_in_a_busy_cluster(
+    tmp_path, monkeypatch, steps
+):
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        for number in range(2):
+            create(cluster, f"costly-{number}", [request("r", loops(f"{OWN}.uuid", number))])
+        create(cluster, "fair", [request("r", f"{list(range(100))}.all(a, {OWN}.uuid != string(a))")])
+        for tick in range(60):
+            cluster.patch("pods", "costly-0", {"metadata": {"annotations": {"tick": str(tick)}}})
+            await asyncio.sleep(0.5)
+        assert scenarios.running_pods(cluster) == {"fair"}
+        assert "expensive to evaluate" in scenarios.last_event(cluster, "fair", "GangWaiting")
+        assert all("use fewer" in scenarios.last_event(cluster, f"costly-{n}", "GangInvalid") for n in range(2))
+
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
+
+
+def test_the_webhook_gates_a_pod_without_evaluating_its_costly_selectors(tmp_path, monkeypatch, steps):
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        spec = {"spec": {"devices": {"requests": [request("r", loops(f"{OWN}.uuid"))]}}}
+        cluster.create(mock_clusters.TEMPLATES, {"metadata": {"name": "picky"}, "spec": spec})
+        await asyncio.sleep(5)
+        lookup = webhook_lookup.WebhookLookup(cluster.home.scheduler.cache)
+        assert lookup.requests_muster_devices("default", [("ResourceClaimTemplate", "picky")])
+        assert 0 < steps[0] < SMALL / 10
+
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
+
+
+def test_a_trial_that_cuts_an_evaluation_off_gives_no_answer():
+    device = cel_device.Device("d", "gpu", {}, {})
+    with pytest.raises(budgets.OverBudget):
+        budgets.Budget(limit=100).holds(f"!({loops('device.driver')}) || false", device)
+    assert budgets.Budget().holds(loops("device.driver"), device)
 
 
 def test_simple_selectors_cost_next_to_nothing_however_many_devices_there_are(tmp_path, monkeypatch):

@@ -58,7 +58,7 @@ def test_workers_get_no_gpus_while_their_scheduler_ignores_the_head(tmp_path, mo
         make(cluster, "worker", "g", schedulerName="absent")
         await asyncio.sleep(30)
         assert not invariants.given(cluster)
-        assert "no scheduler absent has bound or refused any pod" in scenarios.message(cluster, "gang-g")
+        assert "the pods name the scheduler absent, which may not be installed" in scenarios.message(cluster, "gang-g")
         await job(cluster, "next")
         assert scenarios.running(cluster) == {"next"}
 
@@ -78,7 +78,7 @@ def test_only_the_first_gang_tries_an_unknown_scheduler_with_gpus(tmp_path, monk
                 make(cluster, f"{gang}-{index}", gang, schedulerName="absent")
             await asyncio.sleep(30)
         assert set(invariants.given(cluster)) == {"a-0", "a-1"}
-        assert "they hold their devices, but no scheduler absent" in scenarios.message(cluster, "gang-a")
+        assert "they hold their devices, but the pods name the scheduler absent" in scenarios.message(cluster, "gang-a")
         assert "schedulerName: default-scheduler" in scenarios.message(cluster, "gang-b")
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")

@@ -27,9 +27,13 @@ class OverBudget(Exception):
 
 @dataclass(slots=True, eq=False)
 class Budget:
-    """What is left for a series of evaluations in a cluster with so many `devices`."""
+    """What is left for a series of evaluations in a cluster with so many `devices`.
+
+    A `limit` makes it a trial: it ends after that many steps, even in the middle of an evaluation.
+    """
 
     devices: int = 0
+    limit: int | None = None
     spent: int = 0
     _free: int = 0
     _patterns: set[str] = field(default_factory=set)
@@ -39,7 +43,7 @@ class Budget:
         free = min(steps, FREE_STEPS, FREE_PER_DEVICE * self.devices - self._free)
         self._free += free
         self.spent += steps - free
-        if self.spent > MAX_STEPS:
+        if self.spent > min(MAX_STEPS, self.limit or MAX_STEPS):
             raise OverBudget
 
     def holds(self, text: str, device: cel_device.Device) -> bool:
@@ -50,9 +54,11 @@ class Budget:
         """Return the value of an expression for a device. Raises `CelError` or `OverBudget`."""
         program = cel.compile_expression(text)
         try:
-            return program.evaluate(device)
+            return program.evaluate(device, min(cel_device.MAX_STEPS, self.limit or cel_device.MAX_STEPS))
         finally:
-            steps, overcharged = device.steps
+            steps, overcharged, most = device.steps
+            if most < min(steps, cel_device.MAX_STEPS):  # The trial has cut it off, so its result or error is void.
+                raise OverBudget
             if device.patterns:
                 overcharged += sum(map(self._compiled_before, device.patterns))
             self.charge(max(1, program.tokens // TOKENS_PER_STEP) + max(0, steps - overcharged))
@@ -64,3 +70,29 @@ class Budget:
         if len(self._patterns) < PATTERNS:
             self._patterns.add(pattern)
         return 0
+
+
+@dataclass(slots=True, eq=False)
+class KnownCosts:
+    """What is known about the cost of selectors on the cluster's devices, by the digests that `selector_costs` makes.
+
+    Attributes
+    ----------
+    too_costly : dict
+        Whether the requests of a pod or claim together exceed the budget.
+    exceeded : dict
+        For those without that answer, the limit of the longest trial that they have exceeded.
+    affordable : set
+        The single requests that have been within the budget, on these devices or on earlier ones.
+    """
+
+    too_costly: dict[bytes, bool] = field(default_factory=dict)
+    exceeded: dict[bytes, int] = field(default_factory=dict)
+    affordable: set[bytes] = field(default_factory=set)
+
+    def inherit(self, before: KnownCosts, has_fewer_devices: bool) -> None:
+        """Take over what still holds after the devices have changed. Each refusal would cost a whole budget again."""
+        self.affordable = before.affordable
+        if not has_fewer_devices:
+            self.too_costly.update(each for each in before.too_costly.items() if each[1])
+            self.exceeded.update(before.exceeded)

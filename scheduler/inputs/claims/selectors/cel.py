@@ -23,7 +23,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 
 from scheduler.inputs.claims.selectors import cel_macros, cel_methods, cel_terms
-from scheduler.inputs.claims.selectors.cel_device import CelError, Device
+from scheduler.inputs.claims.selectors.cel_device import MAX_STEPS, CelError, Device
 from scheduler.inputs.claims.selectors.cel_terms import Run
 from scheduler.inputs.claims.selectors.libraries import conversions
 
@@ -62,9 +62,9 @@ class Program:
     run: Run
     tokens: int = 0
 
-    def evaluate(self, device: Device) -> object:
+    def evaluate(self, device: Device, max_steps: int = MAX_STEPS) -> object:
         """Return the expression's value for a device. Raise `CelError` if evaluation fails."""
-        device.steps[:] = 0, 0
+        device.steps[:] = 0, 0, max_steps
         device.patterns.clear()
         try:
             return self.run(device)

@@ -93,7 +93,7 @@ class Device:
     variables : dict of name to value
         The variables bound by macros.
     steps : list of int
-        The evaluation steps used so far, and by how many they overstate the time.
+        The evaluation steps used so far, and by how many they overstate the time, and their limit.
     patterns : list of str
         The regular expression of each search so far.
     """
@@ -105,7 +105,7 @@ class Device:
     multiple: bool = False
     read: set[str] = field(default_factory=set, compare=False)
     variables: Mapping[str, Any] = field(default_factory=dict, compare=False)
-    steps: list[int] = field(default_factory=lambda: [0, 0], compare=False)
+    steps: list[int] = field(default_factory=lambda: [0, 0, MAX_STEPS], compare=False)
     patterns: list[str] = field(default_factory=list, compare=False)
 
 
@@ -370,10 +370,10 @@ def check_size(size: int) -> None:
 
 
 def spend(device: Device, steps: int) -> None:
-    """Add `steps` to the evaluation's cost, and raise `CelError` once it exceeds `MAX_STEPS`."""
+    """Add `steps` to the evaluation's cost, and raise `CelError` once it exceeds its limit."""
     device.steps[0] += steps
-    if device.steps[0] > MAX_STEPS:
-        raise CelError(f"Muster ends a selector after {MAX_STEPS} steps")
+    if device.steps[0] > device.steps[2]:
+        raise CelError(f"Muster ends a selector after {device.steps[2]} steps")
 
 
 def made(device: Device, value: Any) -> Any:

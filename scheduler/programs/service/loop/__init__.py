@@ -25,6 +25,8 @@ The owners of state in this package:
   inherited claims, subgroups past their grace period. Changed by their own steps. Lifetime: while the write is late,
   the claim is inherited, or the subgroup is below its minimum.
 - `ReconcileBatch`, which `GangSync` holds: the rest of a batch. Changed by the loop. Lifetime: until the gang is reconciled.
+- `CostlyGangs`, which `GangSync` holds: gangs that are postponed for the cost of their selectors. Changed by the loop.
+  Lifetime: until that cost is known, or the pods are gone.
 - `Executor`: plans being written, deadlines of Kueue reservations. Changed by actions, and its own tasks. Lifetime: as
   long as the write or reservation.
 - `VerdictCache`, which `Reporter` holds: verdicts that equal waiting gangs share. Changed by reports. Lifetime: until

@@ -313,8 +313,9 @@ class ControlLoop:
         postponed = (gang for gang in self._gangs.intake.remaining_gangs if gang.key not in self.tracked)
         return [*postponed, *(gang for gang, _ in self._gangs.suspended.reported.values())]
 
-    def is_suspended(self, key: str) -> bool:
-        return key in self._gangs.suspended
+    def is_set_aside(self, key: str) -> bool:
+        """Return whether a gang is suspended, or postponed for the cost of its selectors."""
+        return key in self._gangs.suspended or key in self._gangs.costly
 
     def retire(self) -> None:
         """Free most of a stopped loop's memory.
@@ -414,6 +415,7 @@ class ControlLoop:
         self._show_again(now)
         self._podless.update(now)
         self._services.review(now)
+        self._gangs.costly.step(now)
         if now >= self._expired_at + EXPIRY_S:
             self._expired_at = now
             self.core.expire(now)
@@ -616,7 +618,7 @@ class ControlLoop:
         due = min(due, self.core.overdue.next_due, self._podless.next_due, self._ages_at()) if self.leads else due
         due = min(due, self.core.lost.next_due, self.core.recoveries.next_due) if self.leads else due
         due = min(due, self.health.next_due(self.clock()) if self.leads else self._preparation.next_due)
-        due = min(due, self._services.next_due, self.supply.next_due)
+        due = min(due, self._services.next_due, self.supply.next_due, self._gangs.costly.next_due)
         timeout = None if due == math.inf else max(0.0, due - self.clock())
         try:
             async with asyncio.timeout(timeout):

@@ -1,7 +1,7 @@
 """Runs the life cycle for the gangs that have changed, in the order in which they may claim capacity."""
 
 import math
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -34,7 +34,7 @@ from scheduler.inputs.cluster import control_targets
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, operators
 from scheduler.inputs.workloads.groups import batch_pod_groups
-from scheduler.programs.service.loop import decisions, executors, reconcile_batches, suspensions
+from scheduler.programs.service.loop import costly_gangs, decisions, executors, reconcile_batches, suspensions
 
 
 class Turn(NamedTuple):
@@ -75,9 +75,11 @@ class GangSync:
     _inherited: inherited_claims.ClaimInheritance = field(init=False)
     _subgroups: stale_gangs.SubgroupEvictions = field(init=False)
     suspended: suspensions.Suspensions = field(init=False)
+    costly: costly_gangs.CostlyGangs = field(init=False)
 
     def __post_init__(self) -> None:
         self.suspended = suspensions.Suspensions(self.core)
+        self.costly = costly_gangs.CostlyGangs(self.core)
         self.core.view.suspension = self.suspended.cause
         self._inherited = inherited_claims.ClaimInheritance(self.core)
         self._subgroups = stale_gangs.SubgroupEvictions(self.core)
@@ -87,9 +89,7 @@ class GangSync:
         core = self.core
         for service in core.cache.services.with_templates():
             replica_positions.restore(core, service, now)
-        for identity in list(core.cache.pending.gangs.values()):
-            if self.suspended.step(identity, now):
-                continue
+        for identity in self._admit(list(core.cache.pending.gangs.values()), now):
             if takeovers.has_yielded(core, identity):
                 self._yielded.add(identity.key)
                 core.decide(events.EvictionRestored(identity.key), now)
@@ -162,8 +162,7 @@ class GangSync:
     def _begin_batch(self, now: float) -> None:
         """Order the changed gangs. Running gangs come first, because they may have been waiting for the free capacity."""
         core = self.core
-        changed = core.cache.pending.take_gangs()
-        changed = {key: gang for key, gang in changed.items() if not self.suspended.step(gang, now)}
+        changed = {gang.key: gang for gang in self._admit(core.cache.pending.take_gangs().values(), now)}
         self._follow_starts(changed, now)
         placed_gangs, since_s = core.machine.placed_gangs, core.places.since_s
         turn = {
@@ -197,6 +196,10 @@ class GangSync:
         self.intake.add(gang for gang in ordered if gang.key not in waiting)
         self.intake.add_gangs_to_queue_together([gang for gang in ordered if gang.key in backlog])
         self.intake.add(gang for gang in ordered if gang.key in waiting and gang.key not in backlog)
+
+    def _admit(self, gangs: Iterable[observed_gangs.Identity], now: float) -> Iterator[observed_gangs.Identity]:
+        """Yield the gangs that are neither suspended nor postponed for the cost of their selectors."""
+        return self.costly.admit((gang for gang in gangs if not self.suspended.step(gang, now)), now)
 
     def _is_released(self, key: str) -> bool:
         """Return whether a hold or a stop of a gang has ended, and the gang is not in the queue again yet."""

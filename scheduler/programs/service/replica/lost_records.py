@@ -40,7 +40,7 @@ async def keep(loop: control_loop.ControlLoop) -> None:
         recorded = {key for key, gang in loop.tracked.items() if gang.status.recorded}
         expected = (
             recorded
-            | {key for key in there if key in known or loop.is_suspended(key)}
+            | {key for key in there if key in known or loop.is_set_aside(key)}
             | loop.core.declines.gangs.keys()
         )
         writer.records.forget_other_gangs(known)
@@ -50,7 +50,7 @@ async def keep(loop: control_loop.ControlLoop) -> None:
         if listed is not None:
             there, relist_at, expected_then = _keys(listed), loop.clock() + RELIST_S, expected
             await recovery.delete_orphaned_gang_placements(
-                writer.fenced, known, [each for each in listed if not loop.is_suspended(*_keys([each]))]
+                writer.fenced, known, [each for each in listed if not loop.is_set_aside(*_keys([each]))]
             )
             await restore(writer, loop.tracked, listed)
         await asyncio.sleep(max(LOOK_S, len(listed or ()) / PER_SECOND))
