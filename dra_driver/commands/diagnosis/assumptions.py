@@ -60,9 +60,10 @@ def holders(root: Path) -> dict[str, str]:
 
 
 def _sessions(opened: set[str], left: set[str], gpus: int) -> Finding:
-    state = f"its start opens {len(opened)} of {gpus} GPUs, and its shutdown leaves {len(left)} open"
+    state = f"NVML opened {len(opened)} of {gpus} GPUs when it started, and kept {len(left)} open after its shutdown"
     if left:
-        return Finding("nvml session", Verdict.FAIL, f"{state}: `health release` frees none", REPORT)
+        effect = "so the driver cannot close them for a GPU reset, even with `health release`"
+        return Finding("nvml session", Verdict.FAIL, f"{state}, {effect}", REPORT)
     if len(opened) != gpus:
         return Finding("nvml session", Verdict.WARN, f"{state}; Muster expects it to open all", REPORT)
     return Finding("nvml session", Verdict.OK, state)

@@ -185,6 +185,9 @@ CONTINUED_CAUSES = {
 SET_MIN_MEMBER = f"if the pods of the Job need not start together, set {names.MIN_MEMBER} on it"
 USE_PREFERRED_LEVEL = f"use {names.PREFERRED_LEVEL} instead of a required level"
 
+BETTER_PLACES = frozenset({"FasterLinks", "FasterAssumedLinks", "FasterPlacement", "CloserNic"})
+START_NOW = f'wait, or start now by submitting it with the annotation {names.COMMUNICATES}: "false"'
+
 LESS_BY_RESOURCE = {"GPUs": "fewer GPUs", "milli-CPU": "less CPU", "MiB of memory": "less memory", "pods": "fewer pods"}
 """What "{less}" stands for in a remedy, by the resource that a gang lacks."""
 
@@ -276,6 +279,8 @@ def _choose_remedy_template(refusal: Rejection, workload: observed_gangs.Observe
         and refusal.message_argument_of_cause("BehindQuota", "tenant") not in (None, workload.gang.tenant)
     ):
         return WAIT_OR_RAISE_QUOTA  # No priority takes another tenant's quota.
+    if any(cause.reason in BETTER_PLACES for cause in refusal.causes):
+        return START_NOW
     if refusal.reason is Reason.CLOSED:
         return _remedy_for_excluded_nodes(refusal)
     return REMEDIES.get(refusal.reason, f"{WAIT}, or request {{less}}")

@@ -28,6 +28,7 @@ def _small_groups(attribute: str, gpus: int, most: int) -> str:
 
 
 wording.define(
+    GPUsOnOneNode="each pod needs {gpus} GPUs on one node, and too few nodes have that many free",
     TooFewNicsBesideGPUs=_too_few_nics,
     DeviceGroupsTooSmall=_small_groups,
     NodesLackGPUs=lambda nodes, full: (
@@ -41,6 +42,15 @@ def _roles_with_whole_gpus(gang: gangs.Gang) -> Iterator[gangs.Role]:
     for role in gangs.truncate_to_first_pods(gang, gang.min_pods_to_start).roles:
         if role.request.kind is requests.RequestKind.WHOLE and not role.request.alternatives:
             yield role
+
+
+@waits.when({Reason.SHAPE})
+def scattered_gpus(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield what each pod lacks if only some of them fit. The engine says that only if none does."""
+    request = gang.roles[0].request
+    is_plain = len(gang.roles) == 1 and not (request.device_rules or request.gpu_parts or request.alternatives)
+    if is_plain and request.kind is requests.RequestKind.WHOLE and request.gpus > 1 and not wait.refusal.permanent:
+        yield Cause.from_facts("GPUsOnOneNode", gpus=request.gpus)
 
 
 @waits.when({Reason.GPUS, Reason.NICS})

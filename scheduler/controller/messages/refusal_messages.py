@@ -62,7 +62,11 @@ def split_off_unit(refusal: Rejection) -> tuple[str, Rejection]:
     if not unit:
         return "", refusal
     rest = refusal.without_causes(*unit, Cause.from_facts("Roles", roles=()))
-    return f"{wording.describe(unit[:1])}, and ", replace(rest, gang=wording.Named("it"))
+    if is_told_by_causes(rest):  # These causes give the number of GPUs.
+        opening = _one_replica_each(unit[0].get_fact("unit"), unit[0].get_fact("roles"))
+    else:
+        opening = wording.describe(unit[:1])
+    return f"{opening}, and ", replace(rest, gang=wording.Named("it"))
 
 
 def _names_unit(refusal: Rejection) -> bool:
@@ -233,6 +237,10 @@ def _gpus(milli: int) -> str:
 def _unit_starts_whole(unit: str, roles: Sequence[str], replicas: Sequence[str], milli: int, level: str) -> str:
     size = f"{_gpus(milli)} GPU{'s' * (milli != devices.WHOLE_GPU_MILLI)}{level and f' in one {level}'}"
     return f"{unit} needs one replica each of {' and '.join(roles)} ({size})"
+
+
+def _one_replica_each(unit: str, roles: Sequence[str]) -> str:
+    return f"{unit} starts with one replica each of {' and '.join(roles)}"
 
 
 def _unit_lacks_roles(unit: str, roles: Sequence[str], causes: Sequence[Cause] = (), remedy: str = "") -> str:

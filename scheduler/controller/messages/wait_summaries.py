@@ -7,6 +7,7 @@ from scheduler.controller.messages import (
     audiences,
     card_units,
     deciding_causes,
+    pod_shapes,
     refusal_messages,
     reservation_advice,
     unavailable_nodes,
@@ -22,11 +23,6 @@ from scheduler.core.model.reasons import Reason, Rejection
 
 LENGTH = 200
 """A message that would be longer, in characters, leaves the details of a shortage to `kubectl muster explain`."""
-
-STOP = Cause("StopBlockers")
-"""The remedy that replaces waiting, if waiting does not help."""
-
-wording.define(StopBlockers="stop or move the workloads that block it, because they are not expected to end")
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,12 +60,13 @@ def summarize(
     opening, own = refusal_messages.split_off_unit(wait.refusal)
     details, separate = _split(replace(wait, refusal=replace(own, gang=wait.refusal.gang)))
     others = [audience.cause(each) for each in (*separate, *found, *wait.further)]
-    named = tuple(audience.cause(each) for each in details)
+    named = tuple(audience.cause(each) for each in details or pod_shapes.scattered_gpus(wait))
     refusal = replace(wait.refusal, gang=own.gang if opening else workload_names.of(wait.workload), causes=named)
     deciding = deciding_causes.choose_deciding_cause(refusal, unavailable_nodes.without_incidental(wait, others))
     present = {each.reason for each in others}
     rest = (each for each in others if each != deciding and CONTINUED_CAUSES.get(each.reason) not in present)
-    is_futile = reservation_advice.is_waiting_futile(wait, others)
+    stop = [audience.cause(advice)] if (advice := reservation_advice.advise_stopping_blockers(wait, found)) else []
+    is_futile = bool(stop)
     further = list(dict.fromkeys(_aside(each, others, is_futile) for each in rest))
 
     checked = verdict_messages.remedies([audience.cause(each) for each in wait.remedies], others)
@@ -77,7 +74,7 @@ def summarize(
     headline = outlook or _headline
     words, remedy = _parts(deciding, others, is_futile, remedy) if deciding else ("", remedy)
     if is_futile:
-        remedy = deciding_causes.replace_advice_to_wait(remedy, wording.describe([STOP]))
+        remedy = deciding_causes.replace_advice_to_wait(remedy, wording.describe(stop))
     if deciding is None:
         cause = headline(refusal)
     elif RULES[deciding.reason].alone and not outlook:
@@ -98,6 +95,7 @@ def summarize(
         is_long &= not refusal.message_argument_of_cause(
             "FreeSooner", "needed"
         )  # Without it, "the closest fit" is false.
+        is_long &= refusal.reason is not Reason.SHAPE  # Only the details say what each pod lacks.
         is_long &= not (
             refusal_messages.is_told_by_causes(refusal) or refusal.message_argument_of_cause("FreeButNotLent", "gpus")
         )
@@ -106,7 +104,7 @@ def summarize(
             further.insert(0, refusal_messages.detail(refusal))
     cause = opening + cause
     message = _joined(cause, remedy) + _counted(len(further))
-    return Summary(wait.refusal, message, tuple(further), cause, remedy, (*others, *wait.remedies, *[STOP] * is_futile))
+    return Summary(wait.refusal, message, tuple(further), cause, remedy, (*others, *wait.remedies, *stop))
 
 
 def _counted(further: int) -> str:

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.controller.messages import refusal_messages
+from scheduler.controller.messages import deciding_causes, refusal_messages
 from scheduler.core.gang import decision_machine, effects, events, queue_config
 from scheduler.core.gang.parts import run_times
 from scheduler.core.model import gangs, reasons
@@ -41,6 +41,7 @@ def test_it_waits_for_a_better_place_and_reports_it(mode: str) -> None:
     machine = scattered(mode=mode)
     [wait] = machine.handle(events.GangSubmitted(PAIR), 1)
     assert isinstance(wait, effects.Wait) and wait.rejection.reason is reasons.Reason.SLOW
+    assert 'muster.dev/communicates: "false"' in deciding_causes.remedy_for_rejection(wait.rejection)
     assert "it will wait up to 3 h for 24 GB/s between its GPUs; it would get 1 GB/s now" in refusal_messages.detail(
         wait.rejection
     )

@@ -254,7 +254,7 @@ def test_more_quota_is_no_remedy_while_gpus_are_lacking_too(run):
 @pytest.mark.parametrize(
     ("has_quota", "is_cordoned", "remedy"),
     [
-        (False, False, "because they are not expected to end, or use smaller pods"),
+        (False, False, "are not expected to end (Deployment default/chat), or use smaller pods"),
         (False, True, f"kubectl uncordon {N1}"),
         (True, False, "stop or move these"),
     ],
@@ -277,5 +277,25 @@ def test_no_remedy_advises_waiting_for_a_service(run, has_quota, is_cordoned, re
         await asyncio.sleep(15)
         said = f"{scenarios.message(cluster, 'job-train')} {scenarios.further(cluster, 'job-train')}"
         assert remedy in said and not re.search(r"\bwait\b", said), said
+        assert is_cordoned or "each pod needs 7 GPUs on one node" in scenarios.message(cluster, "job-train"), said
+
+    run(play)
+
+
+def test_the_advice_to_stop_a_service_does_not_name_that_of_another_namespace(run):
+    async def play(cluster):
+        cluster.create("namespaces", {"metadata": {"name": "rival"}})
+        cluster.within("rival").create("serviceaccounts", {"metadata": {"name": "default"}})
+        rival, pod = cluster.within("rival"), live.on_plugin(live.pod("chat-0"), 2)
+        pod["metadata"] |= {
+            "labels": {"gang": "chat", "pod-template-hash": "d5b4"},
+            "ownerReferences": [rival.controller("apps/v1", "ReplicaSet", "chat-d5b4")],
+        }
+        rival.create("pods", pod)
+        await asyncio.sleep(15)
+        await submit(cluster, "train", 2, 7)
+        await asyncio.sleep(15)
+        said = f"{scenarios.message(cluster, 'job-train')} {scenarios.further(cluster, 'job-train')}"
+        assert "not expected to end (workloads of another" in said and not re.search("chat|rival", said), said
 
     run(play)

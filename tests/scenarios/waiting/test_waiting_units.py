@@ -24,6 +24,7 @@ pytestmark = pytest.mark.slow
 SET, ZONE = "disaggregatedset.x-k8s.io/", "topology.kubernetes.io/zone"
 UNIT = "DisaggregatedSet default/chat, slice 0"
 NEEDS = f"{UNIT} needs one replica each of decode and prefill (10 GPUs"
+STARTS = f"{UNIT} starts with one replica each of decode and prefill"
 TERM = {"topologyKey": ZONE, "labelSelector": {"matchLabels": {SET + "name": "chat"}}}
 IN_ONE_ZONE = {"affinity": {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [TERM]}}}
 
@@ -104,10 +105,18 @@ def _long_queue(monkeypatch):
     ("quota", "spec", "words"),
     [
         pytest.param(
-            None, {}, "), and it lacks 2 GPUs on the nodes that it may use; wait", marks=pytest.mark.regression
+            None, {}, f"{NEEDS}), and it lacks 2 GPUs on the nodes that it may use; wait", marks=pytest.mark.regression
         ),
-        (32, IN_ONE_ZONE, " in one zone), and no zone can hold it now; the closest fit is a, which lacks 2 GPUs"),
-        (12, {}, "), and it is waiting: it needs 10 GPUs, and tenant default is already using 8 of at most 12 GPUs"),
+        (
+            32,
+            IN_ONE_ZONE,
+            f"{NEEDS} in one zone), and no zone can hold it now; the closest fit is a, which lacks 2 GPUs",
+        ),
+        (
+            12,
+            {},
+            f"{STARTS}, and it is waiting: it needs 10 GPUs, and tenant default is already using 8 of at most 12 GPUs",
+        ),
     ],
     ids=["capacity", "zone", "quota"],
 )
@@ -119,11 +128,11 @@ def test_all_replicas_show_the_wait_of_their_unit(quota, spec, words):
         role(site, "prefill", 2, 2, spec=spec), role(site, "decode", 1, 8, spec=spec)
         await site.wait(40)
         rows = await waiting_replicas(site)
-        assert [(NEEDS + words in row["why"], row["position"]) for row in rows] == [(True, 1)] * 3
+        assert [(words in row["why"], row["position"]) for row in rows] == [(True, 1)] * 3
         assert sum(row["gpus"] for row in rows) == 12
         answer = await explain(site, "disaggregatedset")
         assert (answer["blockedBy"], answer["queue"]["total"]) == (["Job default/first"], 1)
-        assert f"  decode, prefill: {NEEDS}" in printed(answer)
+        assert f"  decode, prefill: {UNIT}" in printed(answer)
         assert not site.events("NoGang")
         assert UNIT in str(await ask(site, "showTop"))
         assert await startable_prefill_replicas(site) == 0
@@ -134,8 +143,8 @@ def test_all_replicas_show_the_wait_of_their_unit(quota, spec, words):
 @pytest.mark.parametrize(
     ("quota", "spec", "words"),
     [
-        (None, IN_ONE_ZONE, " in one zone), and no zone can hold it even when empty"),
-        (8, {}, "), and it cannot start: it needs 10 GPUs, and tenant default may use at most 8 GPUs"),
+        (None, IN_ONE_ZONE, f"{NEEDS} in one zone), and no zone can hold it even when empty"),
+        (8, {}, f"{STARTS}, and it cannot start: it needs 10 GPUs, and tenant default may use at most 8 GPUs"),
     ],
     ids=["zone", "quota"],
 )
@@ -146,7 +155,7 @@ def test_a_unit_is_rejected_for_the_sum_of_its_roles(quota, spec, words):
         role(site, "prefill", 2, 2, spec=spec), role(site, "decode", 1, 8, spec=spec)
         await site.wait(10)
         rows = await waiting_replicas(site)
-        assert [(NEEDS + words in row["why"], row["state"]) for row in rows] == [(True, "Rejected")] * 3
+        assert [(words in row["why"], row["state"]) for row in rows] == [(True, "Rejected")] * 3
 
     sites.run(play, "ab")
 
