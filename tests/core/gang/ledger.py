@@ -317,7 +317,8 @@ class Ledger:
         """S5: nobody leaves without the cause that is given."""
         nodes = {node for node, *_ in self.pods[gang.name]}
         # Of two gangs that block each other's missing pods, one has to go, whatever their policies are.
-        is_preemption = by and by.gang and reason is not effects.Eviction.MEMBER_LOST
+        # A reservation ends a backfill whatever its owner's policy is.
+        is_preemption = by and by.gang and reason not in (effects.Eviction.MEMBER_LOST, effects.Eviction.BACKFILL)
         assert not is_preemption or self.known[by.gang].preempts, f"S5: {by.gang} must never preempt"
         match reason:
             case effects.Eviction.NODE_FAILED:
@@ -344,6 +345,7 @@ class Ledger:
                 # It has overtaken a gang that still waits. The owner may have inherited that gang's reservation.
                 rivals = (name for name in self.waiting() if self.pool(self.known[name]) & self.pool(owner))
                 assert self.started_at[gang.name] >= min(map(self.submitted_at.get, rivals)), "S17: another pool"
+                assert owner.preempts or self._could_host_start(gang), f"S17: {gang.name} is evicted early"
             case effects.Eviction.YIELDED:
                 self._check_yield(gang, self.known[by.gang], now)
             case effects.Eviction.MOVED:
@@ -354,6 +356,24 @@ class Ledger:
                     pod.node not in self.nodes or any(gpu >= len(self.nodes[pod.node].gpus) for gpu in _touched(pod))
                     for pod in self.pods[gang.name]
                 )
+
+    def _could_host_start(self, backfiller: gangs.Gang) -> bool:
+        """Return False if each gang that a backfiller has overtaken lacks GPUs, whomever it may evict."""
+        for host in (self.known[name] for name in self.waiting() if self.known[name].preempts):
+            since = self.submitted_at[host.name]
+            staying = (
+                name
+                for name in self.pods
+                if self.started_at[name] < since
+                and self.known[name].priority >= host.priority
+                and not (is_resumable(self.known[name]) or (self.has_quotas and self.known[name].tenant != host.tenant))
+            )
+            busy = {(pod.node, gpu) for name in staying for pod in self.pods[name] for gpu in _touched(pod)}
+            whole = min(role.request.gpus * (role.request.kind is requests.RequestKind.WHOLE) for role in host.roles)
+            gpus = sum(len(node.gpus) for node in self.nodes.values())
+            if since <= self.started_at[backfiller.name] and whole * host.min_pods_to_start <= gpus - len(busy):
+                return True
+        return False
 
     def pool(self, gang: gangs.Gang) -> set[str]:
         """Return the nodes that would take some pod of a gang, whatever its size."""

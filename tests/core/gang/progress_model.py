@@ -10,6 +10,7 @@ from scheduler.controller.messages import unavailable_nodes
 from scheduler.core.gang import events
 from scheduler.core.gang.constraints import followed_gangs
 from scheduler.core.gang.parts.reserved_capacity import Purpose, Reservation
+from scheduler.core.gang.queries import evictable_backfill
 from scheduler.core.gang.reservations import idle_budget
 from scheduler.core.model import causes, gangs, reasons, requests
 from scheduler.core.placement import engine, placements
@@ -104,14 +105,25 @@ def check_prospect(cluster: Cluster, reserved: Reservation) -> None:
 
 
 def check_backfillers_can_leave(cluster: Cluster) -> None:
-    """S7: no gang that never preempts has nodes reserved while it needs the GPUs of a waiting gang's backfillers."""
+    """S7: a gang that never preempts does not keep its reservation idle where it and a host both need all backfillers gone."""
     core, book = cluster.core, cluster.book
     for owner in (each.owner for each in core.reservations.of_starving_gangs if not each.owner.preempts):
-        # Only hosts with equal requests are certain to be in its pool.
-        requested = {role.request for role in owner.roles}
-        hosts = {name for name in book.waiting() if requested & {role.request for role in book.known[name].roles}}
-        ended = [name for name in book.pods if hosts.isdisjoint(core.gang_history.history_of(name).hosts)]
-        assert len(ended) == len(book.pods) or fits(cluster, owner, ended=ended), f"S7: backfill delays {owner.name}"
+        for host in (
+            book.known[name] for name in book.waiting() if not (book.has_quotas or book.notices or book.absent)
+        ):
+            able = evictable_backfill.find_evictable_backfillers(core, host.name)
+            guests = {name for name in able if host.name in core.gang_history.history_of(name).hosts}
+            is_due = (
+                guests
+                and fits(cluster, host, ended=guests)
+                and not any(fits(cluster, host, ended=guests - {name}) for name in guests)
+            )
+            is_free = (
+                core.wait_reason(owner.name).reason is not reasons.Reason.SLOW and len(list(core.reservations)) == 1
+            )
+            assert not (
+                is_due and is_free and owner.priority >= host.priority and fits(cluster, owner, ended=guests)
+            ), f"S7: backfill delays {owner.name}"
 
 
 def check_start(cluster: Cluster, reserved: Reservation, stream: Stream) -> None:

@@ -1,5 +1,6 @@
 """With preemption, any job that can restart uses the nodes of a starving gang until that gang evicts it."""
 
+from collections import Counter
 from dataclasses import replace
 
 import pytest
@@ -185,6 +186,7 @@ def test_a_job_does_not_reclaim_what_the_starving_gang_would_take_from_it_at_onc
 
 # Gangs with `preemptionPolicy: Never`.
 
+HOUR_S = 3600.0
 NEVER_CASES = {
     "higher priority": ((), {"priority": 10}, {}),
     "borrowers": (teams(default=0, web=0, urgent=0), {"priority": 10, "tenant": "urgent"}, {"tenant": "web"}),
@@ -192,48 +194,147 @@ NEVER_CASES = {
 }
 
 
+def running(core):
+    return {each.gang.name for each in core.placed_gangs}
+
+
 def reservation_owners(core):
     return [each.owner.name for each in core.reservations.of_starving_gangs]
 
 
-@pytest.mark.regression
 @pytest.mark.parametrize("new_leader", [False, True])
 @pytest.mark.parametrize("mode", ["quick", "skip"])
 @pytest.mark.parametrize("case", NEVER_CASES)
-def test_a_gang_that_never_preempts_leaves_the_reservation_to_the_host_of_a_backfiller(case, mode, new_leader):
+def test_a_gang_that_never_preempts_takes_over_the_reservation_and_ends_the_backfill(case, mode, new_leader):
     tenants, polite, backfiller = NEVER_CASES[case]
     core = reserved(tenants=tenants, mode=mode, reservation_idle_percent=100.0)
-    submit(core, guest(**backfiller), 2000)
+    submit(core, guest(notice_s=120.0, **backfiller), 2000)
     submit(core, gang("polite", 2, preempts=False, **polite), 2100)
     core.handle(events.QueueAged(), 3500)
     core = under_new_leader(core, 3600) if new_leader else core
-    assert "guest" in core.placed_gangs and reservation_owners(core) == ["large"]
-    assert evicted(core.handle(events.GangFinished("blocker"), 4000)) == [("guest", BACKFILL)]
-    assert "large" in core.placed_gangs
-    assert not evicted(core.handle(events.GangFinished("large"), 5000)) and "polite" in core.placed_gangs
+    assert {"blocker", "guest"} == running(core) and not core.notices.given
+    assert not evicted(core.handle(events.GangFinished("blocker"), 4000))
+    assert evicted(core.handle(events.Tick(), 4120)) == [("guest", BACKFILL)] and running(core) == {"polite"}
+    assert not evicted(core.handle(events.GangFinished("polite"), 5000)) and running(core) == {"large"}
 
 
-@pytest.mark.parametrize("ends", [events.GangFinished("guest"), events.GangCancelled("large")], ids=str)
-def test_a_gang_that_never_preempts_gets_the_reservation_once_the_backfill_is_over(ends):
+def start_times(core, jobs):
+    """Submit each (time, gang, run time), end the runs on time, and return when each gang has first started."""
+    due, starts, ends, now = list(jobs), {}, {}, 0.0
+    run_s = {job.name: seconds for _, job, seconds in jobs}
+    while due or ends:
+        upcoming = [(end, events.GangFinished(name)) for name, end in ends.items()]
+        upcoming += [(at, events.GangSubmitted(job)) for at, job, _ in due[:1]]
+        upcoming += [
+            (core.next_timer_at(), events.Tick()),
+            (core.next_change_due_to_waiting_at(now), events.QueueAged()),
+        ]
+        now, event = min(upcoming, key=lambda each: each[0])
+        if isinstance(event, events.GangSubmitted):
+            del due[0]
+        for each in core.handle(event, now):
+            if isinstance(each, effects.Start):
+                starts.setdefault(each.gang.name, now)
+                ends[each.gang.name] = now + run_s[each.gang.name]
+        ends = {name: end for name, end in ends.items() if name in core.placed_gangs}
+    return starts
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize(
+    ("tenants", "fields"), [((), {"priority": 1}), (teams(default=0, b=16), {"tenant": "b"})], ids=["priority", "quota"]
+)
+def test_a_gang_that_never_preempts_does_not_wait_for_the_run_of_a_host(tenants, fields):
+    """It would wait for 62 hours behind `host`, and for 19 behind `late`, which is expected to end before `guest`."""
+    core = machine(4, tenants=tenants, patience_s=4 * HOUR_S, reservation_idle_percent=50.0)
+    jobs = [
+        (0, gang("blocker", 1, expected_s=20 * HOUR_S, tenant=fields.get("tenant", "default")), 20 * HOUR_S),
+        (60, gang("host", 4, expected_s=600.0), 48 * HOUR_S),
+        (5 * HOUR_S, guest(expected_s=30 * HOUR_S), 30 * HOUR_S),
+        (6 * HOUR_S, gang("polite", 4, preempts=False, **fields), HOUR_S),
+        (16 * HOUR_S, guest("late", expected_s=9 * HOUR_S), 9 * HOUR_S),
+    ]
+    starts = start_times(core, jobs)
+    assert starts["guest"] == 5 * HOUR_S and starts["polite"] == (6 + 14) * HOUR_S
+
+
+@pytest.mark.parametrize("case", NEVER_CASES)
+def test_a_gang_that_never_preempts_evicts_no_backfiller_before_its_host_could_start(case):
+    tenants, polite, backfiller = NEVER_CASES[case]
+    core = reserved(tenants=tenants, reservation_idle_percent=100.0)
+    submit(core, guest(**backfiller), 2000)
+    assert not submit(core, gang("polite", 1, preempts=False, **polite), 2100)
+    assert not evicted(core.handle(events.QueueAged(), 3500)) and reservation_owners(core) == ["polite"]
+    assert not evicted(core.handle(events.GangFinished("blocker"), 4000)) and running(core) == {"guest", "polite"}
+
+
+def reserved_for_a_smaller_host(guests, host_gpus):
+    """Three nodes: `blocker` runs on two, and the `guests` backfill on the third."""
+    core = machine(3, reservation_idle_percent=100.0)
+    submit(core, gang("blocker", 2, expected_s=DAY_S), 0)
+    submit(core, gang("large", host_gpus // 2, 2), 1)
+    core.handle(events.QueueAged(), 1500)
+    for each in guests:
+        submit(core, each, 2000)
+        assert core.gang_history.history_of(each.name).hosts == ("large",)
+    return core
+
+
+@pytest.mark.parametrize(("host_gpus", "polite_gpus"), [(10, 10), (10, 12), (12, 10), (12, 12)])
+@pytest.mark.parametrize(
+    "guests", [[guest("one", 2), guest("two", 2)], [gang("elastic", 2, 2, expected_s=5 * DAY_S, min_member=1)]], ids=len
+)
+def test_a_gang_that_never_preempts_takes_no_more_from_backfillers_than_their_host_would(
+    guests, host_gpus, polite_gpus
+):
+    def count_remaining_gpus(*rivals):
+        core = reserved_for_a_smaller_host(guests, host_gpus)
+        for each in rivals:
+            submit(core, each, 2100)
+        core.handle(events.QueueAged(), 3500)
+        core.handle(events.GangFinished("blocker"), 4000)
+        kept = {
+            each.name: 2 * len(core.placed_gangs[each.name].placement.grants)
+            for each in guests
+            if each.name in running(core)
+        }
+        return Counter(kept), running(core)
+
+    anyway, _ = count_remaining_gpus()
+    kept, started = count_remaining_gpus(gang("polite", polite_gpus // 2, 2, priority=10, preempts=False))
+    assert kept >= anyway
+    assert ("polite" in started) == (polite_gpus <= host_gpus)
+
+
+def test_a_gang_that_never_preempts_evicts_none_of_the_hosts_other_victims():
+    """`large` can start by evicting `guest` and `low`, as soon as `blocker` has ended."""
+    core = machine(3, reservation_idle_percent=100.0)
+    submit(core, gang("blocker", 1, expected_s=DAY_S), 0)
+    submit(core, gang("low", 1, expected_s=DAY_S, priority=-1), 0)
+    submit(core, gang("large", 3), 1)
+    core.handle(events.QueueAged(), 1500)
+    submit(core, guest(), 2000)
+    submit(core, gang("polite", 3, priority=10, preempts=False), 2100)
+    core.handle(events.QueueAged(), 3500)
+    assert not evicted(core.handle(events.GangFinished("blocker"), 4000)) and running(core) == {"guest", "low"}
+    assert evicted(core.handle(events.GangFinished("low"), 5000)) == [("guest", BACKFILL)]
+
+
+def test_a_gang_that_never_preempts_ends_the_backfill_for_its_quota_before_it_is_starving():
+    core = reserved(tenants=teams(default=0, urgent=8))
+    submit(core, guest(), 2000)
+    submit(core, gang("polite", 2, preempts=False, tenant="urgent"), 2100)
+    assert evicted(core.handle(events.GangFinished("blocker"), 2101)) == [("guest", BACKFILL)]
+    assert running(core) == {"polite"}
+
+
+def test_a_gang_that_never_preempts_evicts_nobody_once_the_host_is_gone():
     core = reserved(reservation_idle_percent=100.0)
     submit(core, guest(), 2000)
     submit(core, gang("polite", 2, priority=10, preempts=False), 2100)
     core.handle(events.QueueAged(), 3500)
-    core.handle(ends, 3510)
-    assert reservation_owners(core) == ["polite"]
-
-
-@pytest.mark.regression
-def test_a_gang_that_never_preempts_reserves_nodes_without_backfillers_if_those_suffice():
-    """The backfiller is expected to end first, but nothing could remove it if it ran for longer."""
-    core = reserved(reservation_idle_percent=100.0)
-    submit(core, guest(expected_s=3600.0), 2000)
-    submit(core, gang("polite", 1, priority=10, preempts=False), 2100)
-    core.handle(events.QueueAged(), 3500)
-    [own] = core.reservations.of_starving_gangs
-    assert own.owner.name == "polite" and own.nodes == {
-        *small_core.nodes_of(core.placed_gangs["blocker"].placement, core)
-    }
+    core.handle(events.GangCancelled("large"), 3510)
+    assert not evicted(core.handle(events.GangFinished("blocker"), 4000)) and reservation_owners(core) == ["polite"]
 
 
 # Node pools.

@@ -295,6 +295,21 @@ class Reservations:
     def copy(self) -> Reservations:
         return Reservations({purpose: dict(by_owner) for purpose, by_owner in self._by_purpose.items()})
 
+    def copy_returned_to_host(self, host: queues.QueueEntry) -> Reservations:
+        """Return a copy in which a starving gang has a reservation, and no waiting gang that never preempts has one."""
+        other = Reservations(
+            {
+                purpose: {
+                    name: each
+                    for name, each in by_owner.items()
+                    if each.owner.preempts or purpose not in (Purpose.STARVING, Purpose.QUOTA, Purpose.NOMINAL)
+                }
+                for purpose, by_owner in self._by_purpose.items()
+            }
+        )
+        other.add(Reservation(Purpose.STARVING, host.gang, host.key, frozenset()))
+        return other
+
     def with_purpose(self, purpose: Purpose) -> Mapping[str, Reservation]:
         """Return the reservations for a purpose, by the names of their owners."""
         return self._by_purpose[purpose]

@@ -108,7 +108,7 @@ def may_preempt_longer_jobs(state: state_views.StateView, entry: queues.QueueEnt
     """Return whether a waiting gang may preempt longer jobs: it is a job with an expected end, and was never evicted."""
     gang = entry.gang
     has_end = 0 < entry.request_group.lasts_s < deadlines.SERVICE_RUN_TIME_S and not (gang.serves or gang.resident)
-    return has_end and not (gang.keeps_order or state.gang_history.history_of(gang.name).evictions)
+    return has_end and gang.preempts and not (gang.keeps_order or state.gang_history.history_of(gang.name).evictions)
 
 
 def longer_jobs_with_preemptible_times(state: state_views.StateView, gang: gangs.Gang) -> dict[str, float]:

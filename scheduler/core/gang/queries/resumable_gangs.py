@@ -55,8 +55,8 @@ def earliest_move_time(state: state_views.StateView, placed: gang_allocations.Pl
 
 def may_evict_without_higher_priority(state: state_views.StateView, gang: gangs.Gang, preemptor: gangs.Gang) -> bool:
     """Return whether priorities, budgets and the queue mode let `preemptor` evict `gang`, even at equal priority."""
-    if state.config.mode_rules.head_restricts_later_gangs or preemptor.keeps_order or not preemptor.preempts:
-        return False
     return (
-        gang.priority_as_victim <= preemptor.priority and gang.name not in state.gang_history.disruption_budgets_by_gang
+        not state.config.mode_rules.head_restricts_later_gangs
+        and gang.priority_as_victim <= preemptor.priority
+        and gang.name not in state.gang_history.disruption_budgets_by_gang
     )

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from scheduler.core.gang.capacity import cluster_capacity
-from scheduler.core.gang.parts import gang_allocations
+from scheduler.core.gang.parts import gang_allocations, reserved_capacity
 from scheduler.core.gang.state_views import StateView
 from scheduler.core.model import gangs
 from scheduler.core.placement.evictions import victim_search
@@ -17,6 +17,8 @@ from scheduler.core.snapshot import snapshots
 class TrialState:
     """A simulated state in which `victims` are evicted, non-gang `removed_pods` are gone, and some grants are `taken`.
 
+    If `reservations` are given, they replace those of the real state.
+
     It shares all that it does not change, so it is cheap, and valid only while that state stays as it is.
     """
 
@@ -24,14 +26,18 @@ class TrialState:
     victims: Sequence[victim_search.CandidateVictim] = ()
     removed_pods: frozenset[str] = frozenset()
     taken: Sequence[snapshots.Grant] = ()
+    reservations: reserved_capacity.Reservations | None = None
 
     @cached_property
     def simulated_state(self) -> StateView:
         """The state after these changes, which ordinary queries can read."""
         state = self.state
-        if not (self.victims or self.removed_pods or self.taken):
+        if not (self.victims or self.removed_pods or self.taken or self.reservations):
             return state
-        parts: dict[str, object] = {"capacity": self._build_capacity_after_changes()}
+        parts: dict[str, object] = {
+            "capacity": self._build_capacity_after_changes(),
+            "reservations": self.reservations or state.reservations,
+        }
         if self.victims:
             parts["placed_gangs"] = self._build_placed_gangs_after_evictions()
         if self.victims and state.ledger.quotas:

@@ -128,7 +128,13 @@ def _add_node_reservation(
 ) -> Reservation:
     """Reserve nodes on which a gang is expected to start at the time `start`."""
     gang, now = entry.gang, state.now
-    until = start if gang_times.allows_backfill_on_its_reservation(state, gang) else now
+    # A gang that never preempts plans with the ends of its inherited backfillers, which a host may bring forward.
+    until = (
+        start
+        if gang_times.allows_backfill_on_its_reservation(state, gang)
+        and (gang.preempts or not evictable_backfill.find_evictable_backfillers(state, gang.name))
+        else now
+    )
     against_equals = idle_budget.reserves_against_equal_priority(state, entry, now)
     if against_equals:
         entry.reserved_since = min(entry.reserved_since, now)
@@ -521,9 +527,9 @@ def _choose_nodes_to_reserve(
     """Choose the nodes to reserve for a gang, and return them with its expected start, or -inf if that is unknown.
 
     `staying_gangs` are assumed never to end. The GPUs of the gang's backfillers, and of the unmanaged pods that it can
-    preempt, count as free. No nodes are returned if the gang would never fit.
+    preempt, count as free, unless it never preempts. No nodes are returned if the gang would never fit.
     """
-    backfillers = evictable_backfill.find_evictable_backfillers(state, gang.name)
+    backfillers = evictable_backfill.find_evictable_backfillers(state, gang.name) if gang.preempts else frozenset()
     lent = [grant for name in sorted(backfillers) for grant in state.placed_gangs[name].placement.grants]
     staying_gangs |= backfillers
     victims = unplanned_victims.find_victim_pods_outside_gangs(state, gang)

@@ -9,7 +9,15 @@ from scheduler.core.gang.constraints import blocking_gangs, one_gpu_model, repla
 from scheduler.core.gang.constraints.label_values import Answer
 from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.gang.preemption import candidates, eviction_search, gpu_counts, partial_victims, quota_entitlements
-from scheduler.core.gang.queries import added_nodes, competing_pods, demands, placing, preferences, unlent_swaps
+from scheduler.core.gang.queries import (
+    added_nodes,
+    competing_pods,
+    demands,
+    evictable_backfill,
+    placing,
+    preferences,
+    unlent_swaps,
+)
 from scheduler.core.gang.queries.demands import Demand
 from scheduler.core.gang.queries.trials import TrialState
 from scheduler.core.gang.reservations import unlent_nodes
@@ -93,14 +101,35 @@ class VictimSearch:
             self.request,
             self.context,
             shrink=config.shrink,
-            without_preemption=not config.preempt,
+            without_preemption=not (config.preempt and self.demand.gang.preempts),
             counts=gpu_count_check,
         )
         return (
-            ((reason, some) for reason, some in sets if reason is effects.Eviction.PREEMPTED)
-            if self.awaits_autoscaled_nodes
-            else sets
+            (reason, allowed)
+            for reason, some in sets
+            if reason is effects.Eviction.PREEMPTED or not self.awaits_autoscaled_nodes
+            for allowed in ((some,) if self.demand.gang.preempts else self._select_victims_of_each_host(some))
         )
+
+    def _select_victims_of_each_host(self, victim_candidates: Candidates) -> Iterator[Candidates]:
+        """Yield, for each host, the inherited backfillers that it would evict now if it still had the reservation.
+
+        These are the only victims of a gang that never preempts, so no job loses a pod earlier because of that gang.
+        """
+        state, backfillers = self.state, self.context.backfillers
+        inherited = {each.gang.name: each for each in victim_candidates if each.gang.name in backfillers}
+        for host in evictable_backfill.find_waiting_hosts(
+            state, sorted({host for name in inherited for host in state.gang_history.history_of(name).hosts})
+        ):
+            before = TrialState(state, reservations=state.reservations.copy_returned_to_host(host)).simulated_state
+            if host.gang.preempts and (
+                found := VictimSearch(before, demands.build_for_waiting_gang(host)).propose_cheapest_victims()
+            ):
+                yield [
+                    replace(each, gang=own.gang) if each.kept_ranks else own
+                    for each in found.victims
+                    if (own := inherited.get(each.gang.name))
+                ]
 
     def build_gpu_count_check(self) -> gpu_counts.GpuCountCheck | None:
         """Return the check that rules out hopeless candidates by counting GPUs, or None if it does not apply.
