@@ -65,6 +65,12 @@ def of_gang(facts: EvictionFacts) -> str:
     return _fill(facts.reason.rule.gang_message, facts)
 
 
+def of_resumed(gang: TrackedGang, reason: str) -> str:
+    """Format the message for an eviction that an earlier leader began. Only its reason is on record."""
+    workload = workload_names.of(gang.workload)
+    return f"{workload} is being evicted ({reason}). The eviction began before Muster restarted or changed its leader."
+
+
 def of_pods(facts: EvictionFacts) -> str:
     """Format the message for the eviction of some pods of a gang."""
     return _fill(facts.reason.rule.pods_message, facts)

@@ -3,7 +3,7 @@
 All pods first get a DisruptionTarget condition, as in kube-scheduler, before any is deleted.
 
 The conditions let the next leader finish an interrupted eviction: it deletes the rest of any gang in which a pod has
-one (ADR 0008).
+one. A condition that arrives after that leader has taken over evicts nothing (ADR 0008).
 
 A LeaderWorkerSet counts a restart if a worker is deleted while its leader pod is not, so leader pods are deleted first.
 
@@ -12,6 +12,7 @@ first removes that finalizer, as the Job controller does when it scales a Job do
 """
 
 import asyncio
+import contextlib
 import itertools
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
@@ -22,7 +23,7 @@ import structlog
 from scheduler.common import faultpoint
 from scheduler.common.apiserver import backoffs, client, errors, paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.controller.writer import failed_jobs, fenced_client, kubernetes_events, victim_owners
+from scheduler.controller.writer import eviction_marks, failed_jobs, fenced_client, kubernetes_events, victim_owners
 from scheduler.core.gang import effects
 from scheduler.core.model import names
 from scheduler.inputs.objects import nodes, pods
@@ -39,6 +40,8 @@ SPARE_POD_MESSAGE = "another gang needs the devices of this pod; its own gang co
 
 
 CANCELLED_MESSAGE = "the pod keeps running: it could not be deleted, and no other gang needs its devices any more"
+
+LATE_MESSAGE = "the pod keeps running: a former leader of Muster began its eviction too late"
 
 PREEMPTION_REASONS = tuple(reason.value for reason in effects.Eviction if reason.rule.preempts)
 """The eviction reasons that mean preemption for another gang."""
@@ -82,6 +85,7 @@ class Evictor:
     may_suspend: Callable[[], bool] = field(default=lambda: False, kw_only=True)
     owners: victim_owners.VictimOwners = field(default=victim_owners.VictimOwners(), kw_only=True)
     delay_replacements: Callable[[list[pods.Pod]], Awaitable[None]] | None = field(default=None, kw_only=True)
+    marks: eviction_marks.EvictionMarks = field(default_factory=eviction_marks.EvictionMarks, init=False)
     _deletion_refusals: dict[str, str] = field(default_factory=dict, init=False)
 
     async def evict_pods(  # noqa: PLR0913
@@ -243,6 +247,7 @@ class Evictor:
             else [eviction_condition, eviction_condition | {"type": names.EVICTED}]
         )
         change = {"metadata": {"uid": pod.uid}, "status": {"conditions": marks}}
+        self.marks.add(pod.uid, eviction_condition["message"] == WHOLE_GANG_MESSAGE)
         if await self._try_pod_write(pod, self.api.patch(f"{_pod_api_path(pod)}/status", change, client.STRATEGIC)):
             faultpoint.reach("pod-marked")
 
@@ -330,20 +335,32 @@ class Evictor:
             if not error.passing and text != self._deletion_refusals.get(pod.uid):
                 self._deletion_refusals[pod.uid] = text
                 note = f"{text}; it keeps running, and Muster tries again"
-                self.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_EVICTED, note)
+                self.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.EVICTION_BLOCKED, note)
             raise
         self._deletion_refusals.pop(pod.uid, None)
         return was_there
 
     async def _clear_eviction_condition(self, pod: pods.Pod, eviction_condition: Condition) -> None:
-        over = eviction_condition | {
-            "status": "False",
-            "message": CANCELLED_MESSAGE,
-            "lastTransitionTime": timestamps.timestamp(),
-        }
-        change = {"metadata": {"uid": pod.uid}, "status": {"conditions": [over, over | {"type": names.EVICTED}]}}
+        change = {"metadata": {"uid": pod.uid}, "status": _cleared(eviction_condition["reason"], CANCELLED_MESSAGE)}
         if await self._try_pod_write(pod, self.api.patch(f"{_pod_api_path(pod)}/status", change, client.STRATEGIC)):
-            self.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_EVICTED, CANCELLED_MESSAGE)
+            self.record(
+                kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.EVICTION_BLOCKED, CANCELLED_MESSAGE
+            )
+        self.marks.discard(pod.uid)
+
+    async def clear_late_mark(self, pod: pods.Pod) -> None:
+        """Clear the conditions that an earlier leader wrote too late, so that the next leader does not act on them.
+
+        The write names the pod's version, so it cannot undo a later eviction. After a conflict, the watch reports the
+        pod again. A pod that ends anyway keeps the conditions, because its Job may need them to ignore that end.
+        """
+        if pod.deleting or pod.finished:
+            return
+        cleared = _cleared(pod.evicted or pod.disrupted, LATE_MESSAGE)
+        change = {"metadata": {"resourceVersion": pod.version}, "status": cleared}
+        with contextlib.suppress(errors.Conflict, errors.NotFound):
+            await self.api.patch(f"{_pod_api_path(pod)}/status", change, client.STRATEGIC)
+            log.warning("an eviction that an earlier leader began too late is ignored", pod=pod.key)
 
     async def _call_eviction_api(self, pod: pods.Pod, eviction_condition: Condition) -> None:
         """Evict a pod through the Eviction API, then restore Muster's condition, whose reason the API server overwrites."""
@@ -401,6 +418,12 @@ def _forced_deletion_message(eviction_condition: Condition, obstacle: str, api_e
 def _build_eviction_condition(reason: str, message: str, counts_as_job_failure: bool) -> Condition:
     kind, now = names.EVICTED if counts_as_job_failure else names.DISRUPTED, timestamps.timestamp()
     return {"type": kind, "status": "True", "reason": reason, "message": message, "lastTransitionTime": now}
+
+
+def _cleared(reason: str, message: str) -> JsonDict:
+    """Return the change of a pod's status that sets both conditions of an eviction to False."""
+    over = _build_eviction_condition(reason, message, False) | {"status": "False"}
+    return {"conditions": [over, over | {"type": names.EVICTED}]}
 
 
 def _pod_api_path(pod: pods.Pod) -> str:

@@ -14,8 +14,8 @@ it resumes, for these reasons:
    version, is refused. Status updates and deletions of GangPlacements carry a version too. The next leader finds these
    claims and pods in lists, or in an informer store that is proven to be as fresh as a list (`watch.missed`). It
    decides only on data that it has read in this way after stamping.
-3. If an eviction condition is written late, the current leader carries out that eviction. A pod is deleted only after
-   all pods of its gang have the condition, so a late deletion is one that the new leader would make too (ADR 0008).
+3. An eviction condition that is written late is ignored and cleared (`eviction_marks`). A pod is deleted only after all
+   pods of its gang have the condition, so a late deletion is one that the new leader would make too (ADR 0008).
 4. A leader that reads a stamp or a plan of a later term stops (`Fenced`). So even a leader with a wrong clock, which
    reads and writes after the pause, does not get past step 2.
 

@@ -2,7 +2,7 @@
 
 import functools
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from scheduler.controller.lifecycle import tracked_gangs
 from scheduler.controller.lifecycle.views.eviction import disruption_budgets
@@ -13,6 +13,7 @@ from scheduler.controller.messages import (
 from scheduler.controller.messages.eviction_messages import EvictionFacts
 from scheduler.controller.writer import (
     background_writes,
+    eviction_events,
     evictors,
     failed_jobs,
     gang_reports,
@@ -40,6 +41,19 @@ class GangEvictions:
     reports: gang_reports.GangReports
     tasks: background_writes.BackgroundWrites
     kueue: job_suspender.KueueRequeuer | None = None
+    _events: eviction_events.EvictionEvents = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._events = eviction_events.EvictionEvents(self.cache)
+
+    def take_over(self) -> None:
+        """Accept the evictions that earlier leaders have begun so far, and no later ones. Call this before any decision."""
+
+        def clear(pod: pods.Pod) -> None:
+            write = functools.partial(self.evictor.clear_late_mark, pod)
+            self.tasks.until_written(f"clear the late eviction of {pod.key}", write, lambda: True)
+
+        self.evictor.marks.take_over(self.cache, clear)
 
     def evict_gang(self, facts: EvictionFacts, may_stay: Callable[[], bool] = lambda: False) -> None:
         """Evict all pods of a gang. While no pod could be deleted, this is cancelled as soon as `may_stay` returns True."""
@@ -48,6 +62,7 @@ class GangEvictions:
         def is_spared() -> bool:
             if stays := may_stay():
                 self.reports.tracked.get(gang.key, gang).spared = True  # it may have a new record by now
+                self._events.cancel(victims)
             return stays
 
         alone = self._fails_alone(gang.workload, facts.reason.value)
@@ -72,7 +87,7 @@ class GangEvictions:
             # Only now, or the job's controller would delete the pods, with their whole grace period.
             self._fail(jobs, facts.reason.value, text)
 
-        self._report(gang, rule.gang_event, rule.status, text)
+        self._report(gang, victims, rule.gang_event, rule.status, text)
         self.tasks.later(f"evict {gang.key}", evict())
 
     def _suspension(
@@ -138,7 +153,7 @@ class GangEvictions:
         text = eviction_messages.of_pods(
             EvictionFacts(gang, reason, some, detail, nodes_gone=nodes_gone, by=by, lookup=self._workload)
         )
-        self._report(gang, reason.rule.pods_event, reason.rule.status, text)
+        self._report(gang, some, reason.rule.pods_event, reason.rule.status, text)
         self._evict_alone(gang.key, some, reason)
 
     def evict_untracked(self, some: Sequence[pods.Pod], reason: effects.Eviction) -> None:
@@ -148,7 +163,8 @@ class GangEvictions:
             about = kubernetes_events.Subject
             subject = about.owner(own[0].namespace, owner) if owner.uid else about.pod(own[0])
             text = eviction_messages.of_untracked(reason, own)
-            self.reports.recorder.record(subject, EVENTS[reason.rule.pods_event], text)
+            event = EVENTS[reason.rule.pods_event]
+            self._events.add(own, event, functools.partial(self.reports.recorder.record, subject, event, text))
             self._evict_alone(f"{owner.kind} {owner.name}" if owner.uid else own[0].key, own, reason)
 
     def remove_lost(
@@ -180,11 +196,14 @@ class GangEvictions:
         self.reports.record(gang, kubernetes_events.Reason.GANG_SHRUNK, text)
         self.tasks.later(f"shrink {gang.key}", self.evictor.evict_pods(spare, reason.value, evictors.SPARE_POD_MESSAGE))
 
-    def resume(self, workload: observed_gangs.ObservedGang) -> None:
+    def resume(self, gang: tracked_gangs.TrackedGang) -> None:
         """Resume a gang's interrupted eviction, sparing replacement pods that are still gated.
 
-        An eviction that waits for disruption budgets does so as long as no pod has been evicted.
+        An eviction that waits for disruption budgets does so as long as no pod has been evicted. Until then, the
+        earlier leader has recorded no Event, and its suspension of the job may still be on its way. Suspending the job
+        here changes the version that such a write names.
         """
+        workload = gang.workload
         alive = [member.pod for member in workload.members if not (member.pod.finished or member.pod.deleting)]
         beside = plan_members.unplanned(self.cache, workload)
         alive += [pod for pod in beside if pod.evicted and not pod.deleting]
@@ -194,15 +213,24 @@ class GangEvictions:
             whole = not workload.missing and unfinished <= {pod.uid for pod in left}
             politely = whole and workload.evicted in WAITING_FOR_BUDGETS
             alone = self._fails_alone(workload, workload.evicted)
-            rest = self.evictor.evict_pods(left, workload.evicted, politely=politely, as_failure=alone)
+            suspend = None
+            if whole and not self._events.has_event(left):
+                if workload.evicted not in evictors.NON_REQUEUING_REASONS:
+                    suspend = self._suspension(workload, left, workload.evicted)
+                text = eviction_messages.of_resumed(gang, workload.evicted)
+                self._report(gang, left, kubernetes_events.Reason.GANG_EVICTED.word, "", text)
+            rest = self.evictor.evict_pods(left, workload.evicted, politely=politely, as_failure=alone, suspend=suspend)
             self.tasks.later(f"evict the rest of {workload.identity.key}", rest)
 
     def _evict_alone(self, owner: str, some: Sequence[pods.Pod], reason: effects.Eviction) -> None:
         eviction = self.evictor.evict_pods(some, reason.value, reason.rule.pod_condition, reason.rule.waits_for_budget)
         self.tasks.later(f"evict pods of {owner}", eviction)
 
-    def _report(self, gang: tracked_gangs.TrackedGang, event: str, status: str, text: str) -> None:
+    def _report(
+        self, gang: tracked_gangs.TrackedGang, victims: Sequence[pods.Pod], event: str, status: str, text: str
+    ) -> None:
+        is_repeated = bool(status) and text == gang.status.message
         if status:
-            self.reports.publish(gang, Channel(EVENTS[event], status), text)
-        else:
-            self.reports.record(gang, EVENTS[event], text)
+            self.reports.publish(gang, Channel(None, status), text)
+        if not is_repeated:
+            self._events.add(victims, EVENTS[event], self.reports.prepare_event(gang, EVENTS[event], text))

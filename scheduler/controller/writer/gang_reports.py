@@ -5,7 +5,7 @@ import contextlib
 import functools
 import re
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 import structlog
@@ -485,23 +485,35 @@ class GangReports:
         A `routine` Event goes to the owners and one pod only, because each Event costs the API server nearly as much as
         a binding. Nothing is recorded after leadership is lost.
         """
-        if not self.writer.is_leader():
-            return
-        if reason in (kubernetes_events.Reason.GANG_WAITING, kubernetes_events.Reason.ROOM_OFFERED):
-            gang.status.wait_event_pods = frozenset(gang.uids)
-        self.refresh.copy_event(gang, reason, text)
-        workload = gang.workload
+        self.prepare_event(gang, reason, text, routine)()
+
+    def prepare_event(
+        self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, text: str, routine: bool = False
+    ) -> Callable[[], None]:
+        """Return a function that does what `record` does, for the pods and owners that the gang has now."""
+        workload, notes = gang.workload, list[tuple[kubernetes_events.Subject, str]]()
         members = [member.pod for member in workload.members]
         members += shared_claims.all_followers(workload, self.cache) if len(members) < PODS_WITH_EVENTS else ()
         # A standalone pod owns itself.
         if has_owner := bool(workload.owner.uid) and workload.owner.uid not in {pod.uid for pod in members}:
             space = workload.identity.namespace
             for owner in (workload.owner, *owner_chains.controllers(self.cache.gangs.objects, space, workload.owner)):
-                self.recorder.record(kubernetes_events.Subject.owner(space, owner), reason, text)
+                notes.append((kubernetes_events.Subject.owner(space, owner), text))
         for pod in members[: 1 if routine and has_owner else PODS_WITH_EVENTS]:
-            self.recorder.record(kubernetes_events.Subject.pod(pod), reason, text)
+            notes.append((kubernetes_events.Subject.pod(pod), text))
         for pool, pod in inference_pools.serving(self.cache, members[:PODS_WITH_EVENTS]):
-            self.recorder.record(pool, reason, f"pod {pod.name}: {text}")
+            notes.append((pool, f"pod {pod.name}: {text}"))
+
+        def record() -> None:
+            if not self.writer.is_leader():
+                return
+            if reason in (kubernetes_events.Reason.GANG_WAITING, kubernetes_events.Reason.ROOM_OFFERED):
+                gang.status.wait_event_pods = frozenset(gang.uids)
+            self.refresh.copy_event(gang, reason, text)
+            for subject, note in notes:
+                self.recorder.record(subject, reason, note)
+
+        return record
 
 
 def _runs(gang: tracked_gangs.TrackedGang) -> bool:

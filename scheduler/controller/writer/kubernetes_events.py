@@ -166,8 +166,8 @@ class Reason(enum.Enum):
     """
 
     GANG_EVICTED = ("GangEvicted", "Warning", "Preempting")
-    """Muster is evicting the gang's pods, and the message says why. A single pod also gets this Event when its eviction
-    fails or is called off.
+    """Muster is evicting the gang's pods, and the message says why. The Event is recorded when the first pod begins to
+    terminate.
 
     Object: workload and pods
     Remedy: Look up the eviction reason in the pods' condition `muster.dev/Evicted`. Pods without a controller must be
@@ -186,6 +186,14 @@ class Reason(enum.Enum):
 
     Object: workload and pods
     Remedy: None is needed.
+    """
+
+    EVICTION_BLOCKED = ("EvictionBlocked", "Warning", "Preempting")
+    """The API server refuses both to evict and to delete the pod, so the pod keeps running. The message says whether Muster
+    tries again, or has cancelled the eviction.
+
+    Object: Pod
+    Remedy: Allow Muster to delete pods in the admission policy or webhook that the message names.
     """
 
     EVICTION_FORCED = ("EvictionForced", "Warning", "Preempting")

@@ -180,6 +180,7 @@ class InformerStore:
     _required: asyncio.Event = field(default_factory=asyncio.Event, init=False)
     _failure: Exception | None = field(default=None, init=False)
     _failed: asyncio.Event = field(default_factory=asyncio.Event, init=False)
+    _screens: dict[str, Callable[[Any], Any]] = field(default_factory=dict, init=False)
 
     def __post_init__(self) -> None:
         self.versions = served_versions.ServedVersions(self.api, self.versions_s)
@@ -224,6 +225,10 @@ class InformerStore:
     def set_kinds(self, kinds: Iterable[Kind]) -> None:
         """Choose the kinds that the next `run` watches."""
         self.kinds = tuple(kinds)
+
+    def screen(self, kind: str, screened: Callable[[Any], Any]) -> None:
+        """From now on, cache what `screened` returns for each decoded object of a kind."""
+        self._screens[kind] = screened
 
     def report_events(self, heard: Callable[[str, watch.Event], None]) -> None:
         """Set the metrics callback that is called for every watch event."""
@@ -517,6 +522,8 @@ class InformerStore:
     def _keep(self, kind: Kind, key: Key, after: Any) -> None:
         store = self._stores.setdefault(kind.name, {})
         before = store.get(key)
+        if screened := self._screens.get(kind.name):
+            after = screened(after)
         if before is not after and before != after:
             store[key] = after
             self._notify(Change(kind.name, key, before, after))

@@ -111,13 +111,6 @@ async def test_an_eviction_that_was_decided_before_its_term_ended_writes_nothing
     assert await evicts(home, leads=lambda: False) == []
 
 
-async def test_a_mark_that_comes_late_takes_the_whole_gang(home: live.Cluster) -> None:
-    await home.start()
-    await home.until(lambda: running(home))
-    await evicts(home, 2)
-    await home.until(lambda: gone(home))
-
-
 async def running(home: live.Cluster) -> bool:
     assert home.scheduler and home.scheduler.loop
     return "default/gang-train" in home.scheduler.loop.machine.placed_gangs

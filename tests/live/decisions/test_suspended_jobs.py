@@ -133,9 +133,7 @@ async def test_a_job_without_retries_is_reclaimed_three_times_and_completes(team
 
             await reclaim(team, owner, 2, take_over)
             pods = await running(team, "train", 2)
-        assert await uncounted(team, jobs) == {"train": 2}, (
-            "the last leader found only marked pods, and evicted them itself"
-        )
+        assert await uncounted(team, jobs) == {"train": 3}, "the last leader found only marked pods, and suspended it"
         for pod in pods:
             path = team.path("v1", "pods", pod["metadata"]["name"], "status")
             await team.api.patch(path, {"status": {"phase": "Succeeded"}})

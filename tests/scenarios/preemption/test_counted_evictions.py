@@ -91,7 +91,9 @@ def test_a_leader_goes_with_an_evicted_worker_only_if_its_controller_would_count
         before = {name_of(pod): pod["metadata"]["uid"] for pod in site.cluster.pods("chat")}
         mark = {"type": names.EVICTED, "status": "True", "reason": "PreemptedByPriority"}
         mark |= {"message": f"{names.EVICTED_BY}the gang of this pod is evicted"}
+        await site.cluster.home.stop()
         site.cluster.patch("pods", f"{LEADER}-1", {"status": {"conditions": [mark]}}, "status")
+        await site.cluster.home.start(**site.cluster.settings)
         await site.wait(90)
         left = {pod["metadata"]["uid"] for pod in site.cluster.pods("chat")}
         assert {name for name, uid in before.items() if uid in left} == ({LEADER} if leader_stays else set())

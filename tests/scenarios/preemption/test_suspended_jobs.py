@@ -288,7 +288,7 @@ def test_a_new_leader_finishes_the_step(point):
         await site.cluster.home.start()
         await site.wait(90)
         assert (smoke.end, len(job.running()), later.worked_s) == ("Completed", 2, 0)
-        await completes(site, job, suspensions=int(point.startswith("job-")))
+        await completes(site, job, suspensions=int(point.startswith(("job-", "pod-marked"))))
 
     run(play)
 

@@ -145,7 +145,7 @@ class Interpreter:
             case Task.ABANDON_PLAN:
                 executor.abandon(gang)
             case Task.RESUME_EVICTION:
-                executor.evictions.resume(gang.workload)
+                executor.evictions.resume(gang)
             case Task.RESTORE_RECORD:
                 executor.reports.record_again(gang)
             case Task.DROP_ANSWER:

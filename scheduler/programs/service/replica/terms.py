@@ -255,6 +255,8 @@ class Term:
             course=lambda uid, shortage: planner.course(uid, shortage),
             tracked=tracked,
         )
+        if self.number:
+            executor.evictions.take_over()
         make = self._journal if self.number else self._machine  # a standby's decisions are not logged
         loop = self._loop = control_loop.ControlLoop(
             self.cache,
