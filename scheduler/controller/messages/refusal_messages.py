@@ -243,7 +243,7 @@ def _one_replica_each(unit: str, roles: Sequence[str]) -> str:
     return f"{unit} starts with one replica each of {' and '.join(roles)}"
 
 
-def _unit_lacks_roles(unit: str, roles: Sequence[str], causes: Sequence[Cause] = (), remedy: str = "") -> str:
+def _unit_lacks_roles(unit: str, roles: Sequence[str], causes: Sequence[Cause], remedy: str) -> str:
     lacks = f"{unit} cannot serve until a replica of {' and one of '.join(roles)} can start"
     return "; ".join(filter(None, (lacks, wording.describe(causes), remedy)))
 

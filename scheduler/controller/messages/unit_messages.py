@@ -57,9 +57,10 @@ def explain_lacking_roles(
     if lacks is None or gang.workload.gang is None or gang.workload.gang.replica is None:
         return refusal
     parts = list(whole_units.parts_of_unit(ctx, gang.workload.identity.namespace, gang.workload.gang.replica))
-    found = [_explain_role(ctx, role, parts, own_wait) for role in lacks.get_fact("roles")]
-    facts = *lacks.facts, ("causes", tuple(cause for cause, _ in found)), ("remedy", found[0][1])
-    return refusal.with_cause_replaced(lacks, replace(lacks, facts=facts))
+    unit, roles = lacks.get_fact("unit"), lacks.get_fact("roles")
+    causes, remedies = zip(*(_explain_role(ctx, role, parts, own_wait) for role in roles), strict=True)
+    explained = Cause.from_facts("UnitLacksRoles", unit=unit, roles=roles, causes=causes, remedy=remedies[0])
+    return refusal.with_cause_replaced(lacks, explained)
 
 
 def _explain_role(ctx: Context, role: str, parts: Sequence[whole_units.Part], own_wait: OwnWait) -> tuple[Cause, str]:

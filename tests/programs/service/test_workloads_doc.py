@@ -31,14 +31,15 @@ PAGES = (
 TEXT = "\n".join(page.read_text() for page in PAGES)
 INSTALL = "\n".join((ROOT / f"docs/{page}.md").read_text() for page in ("guides/install", "reference/installation"))
 EXAMPLES = ROOT / "deploy/scheduler/examples"
-BLOCKS = re.findall(r"^```yaml\n(.*?)^```$", TEXT, re.M | re.S)
+BLOCKS = re.findall(r"^```yaml\n(?!command:)(.*?)^```$", TEXT, re.M | re.S)
+"""A container's commands are run from the page itself, by tests/driver/claims/test_nic_pairs.py."""
 
 
 @pytest.mark.parametrize("block", BLOCKS, ids=lambda block: Path(block.splitlines()[0]).name)
 def test_each_example_is_a_part_of_a_file(block: str) -> None:
     first, *lines = block.splitlines()
     file = ROOT / first.removeprefix("# ")
-    folders = EXAMPLES, EXAMPLES.with_name("notice"), ROOT / "deploy/driver/examples"
+    folders = EXAMPLES, *map(EXAMPLES.with_name, ("notice", "nvl72")), ROOT / "deploy/driver/examples"
     assert file.parent in folders, f"{first}: the first line names the file"
     assert "\n".join(lines) in file.read_text(), f"{file.name} has it otherwise"
 
@@ -61,10 +62,10 @@ def test_a_guide_begins_with_an_example_and_applies_it(name: str) -> None:
 
 @pytest.mark.parametrize("guide", ["inference", "small-cluster"])
 def test_a_guide_shows_its_file(guide: str) -> None:
-    [(name, shown)] = re.findall(
-        r"^```yaml\n# (\S+)\n(.*?)^```$", (ROOT / f"docs/guides/{guide}.md").read_text(), re.M | re.S
-    )
-    assert (ROOT / name).read_text().endswith(shown)
+    blocks = re.findall(r"^```yaml\n# (\S+)\n(.*?)^```$", (ROOT / f"docs/guides/{guide}.md").read_text(), re.M | re.S)
+    assert blocks
+    for name, shown in blocks:
+        assert (ROOT / name).read_text().endswith(shown)
 
 
 def test_only_the_examples_about_claims_need_the_driver() -> None:
@@ -77,7 +78,7 @@ def test_only_the_examples_about_claims_need_the_driver() -> None:
 
 def test_every_word_of_ours_is_one() -> None:
     known = {*READ_ANNOTATIONS, *WRITTEN_ANNOTATIONS, *LABELS, names.GATE, names.MANAGED, names.OWNED, "muster.dev/gpu"}
-    known |= {names.MACHINE_MODEL, names.DEVICE_PLUGIN, names.WITHOUT_CAPACITY, names.BYPASSED_CHECKS}
+    known |= {names.MACHINE_MODEL, names.RAILS, names.DEVICE_PLUGIN, names.WITHOUT_CAPACITY, names.BYPASSED_CHECKS}
     known |= {"muster.dev/rack", "muster.dev/block", names.DOMAIN, "muster.dev/v"}  # the last is of an apiVersion
     assert set(re.findall(r"(?<![a-z.])muster\.dev/[a-z-]*[a-z]", TEXT)) <= known
     keys = {names.GANG_NAME, names.GANG_SIZE, names.RANK, names.ROLE, names.MIN_MEMBER, names.EXPECTED_S}

@@ -7,6 +7,7 @@ import json
 import random
 from collections import Counter
 from dataclasses import dataclass
+from pathlib import Path
 
 import yaml
 
@@ -23,6 +24,10 @@ from tests.testbed.fleet.vendor_slices import DRANET, NVIDIA, ROOT
 
 MUSTER, UNKNOWN = "gpu.muster.dev", "nic.example.com"
 DRIVERS = MUSTER, DRANET, SRIOV, UNKNOWN
+CHART = {
+    each["metadata"]["name"]: each
+    for each in yaml.safe_load_all((Path(__file__).parents[3] / "deploy/driver/classes.yaml").read_text())
+}
 SLICES, CLASSES = "resourceslices.resource.k8s.io", "deviceclasses.resource.k8s.io"
 NICS = "nics"
 """The DeviceClass of the NICs."""

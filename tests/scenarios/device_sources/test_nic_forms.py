@@ -16,7 +16,7 @@ from scheduler.inputs.cluster import ownership
 from scheduler.inputs.node_rules import dynamic_resources
 from scheduler.inputs.objects import pod_defaults, pods
 from tests.deploy.installation_on_nodes import manuals
-from tests.scenarios.device_sources import nic_clusters, test_rails
+from tests.scenarios.device_sources import nic_clusters
 from tests.scenarios.device_sources.nic_clusters import DRIVERS, MUSTER, NICS, UNKNOWN, count_pairs, slices_of
 from tests.support import scenarios
 from tests.support.fleets import exactly
@@ -448,7 +448,7 @@ def test_a_pod_gets_its_rails_and_its_storage_port_from_two_pools_of_the_shared_
     async def scene(home):
         for name in ("nic.muster.dev", "host-nic.muster.dev"):
             home.cluster.delete(nic_clusters.CLASSES, name)
-            home.cluster.create(nic_clusters.CLASSES, test_rails.CHART[name])
+            home.cluster.create(nic_clusters.CLASSES, nic_clusters.CHART[name])
         await home.add_node("n", slices_of(HGX, MUSTER, "n"))
         form = limits(2)
         form["spec"]["containers"][0]["resources"]["limits"]["rdma/storage"] = "1"

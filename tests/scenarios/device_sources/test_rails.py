@@ -2,13 +2,12 @@
 
 import asyncio
 from collections import Counter
-from pathlib import Path
 
 import pytest
-import yaml
 
 from scheduler.core.model import names
 from tests.scenarios.device_sources import sources
+from tests.scenarios.device_sources.nic_clusters import CHART
 from tests.scenarios.device_sources.sources import CLASSES, SLICES
 from tests.support import fleets, live, scenarios
 from tests.support.fleets import exactly
@@ -21,10 +20,6 @@ pytestmark = pytest.mark.slow
 
 MUSTER, RAILS, HOST_PORTS = "gpu.muster.dev", "nic.muster.dev", "host-nic.muster.dev"
 DELL, H800 = SERVERS["dell-r760xa"], SERVERS["h800-interleaved"]
-CHART = {
-    each["metadata"]["name"]: each
-    for each in yaml.safe_load_all((Path(__file__).parents[3] / "deploy/driver/classes.yaml").read_text())
-}
 
 
 @pytest.fixture

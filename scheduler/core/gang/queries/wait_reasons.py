@@ -28,7 +28,8 @@ def find_basic_reason(
     """Return the basic reason why a gang waits: quota, lack of capacity, or its queue position."""
     entry = state.queue.entry_tried_for(entry)
     if entry.hold and entry.gang.replica:
-        lacks = Cause.from_facts("UnitLacksRoles", unit=entry.gang.replica.unit_name, roles=entry.hold.stages)
+        unit, roles = entry.gang.replica.unit_name, entry.hold.stages
+        lacks = Cause.from_facts("UnitLacksRoles", unit=unit, roles=roles, causes=(), remedy="")
         return reasons.Rejection(entry.gang.name, reasons.Reason.QUEUED, causes=(lacks,))
     refused = (
         None if state.ledger.is_within_tenant_limits(entry.gang) else state.ledger.find_quota_rejection(entry.gang)
