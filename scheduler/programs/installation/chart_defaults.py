@@ -20,7 +20,9 @@ GPU_LABELS: Mapping[str, str | None] = {
 }
 """The driver runs on a node with one of these labels, whatever its taints; None stands for any value."""
 
-DEVICE_CLASSES = tuple(f"{name}.muster.dev" for name in ("accelerator", "gpu", "mig", "nic", "nvlink", "shared"))
+DEVICE_CLASSES = tuple(
+    f"{name}.muster.dev" for name in ("accelerator", "gpu", "host-nic", "mig", "nic", "nvlink", "shared")
+)
 
 WEBHOOKS = {
     "placement.muster.dev": "gates new pods of managed namespaces that request GPUs",
