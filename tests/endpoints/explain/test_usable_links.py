@@ -89,7 +89,9 @@ def template_of_guide():
     """Return the claims in the pod template of the guide to NVL72 racks, and the name of the ComputeDomain's template."""
     guide = (Path(__file__).parents[3] / "docs/guides/topology.md").read_text().partition("## Use NVL72 racks")[2]
     domain, pod = map(yaml.safe_load, re.findall(r"```yaml\n(.*?)```", guide, re.DOTALL))
-    return {"resourceClaims": pod["template"]["spec"]["resourceClaims"]}, domain["spec"]["channel"]["resourceClaimTemplate"]["name"]
+    return {"resourceClaims": pod["template"]["spec"]["resourceClaims"]}, domain["spec"]["channel"][
+        "resourceClaimTemplate"
+    ]["name"]
 
 
 CLAIM, TEMPLATE = template_of_guide()
